@@ -27,6 +27,12 @@ def seconds_for_all(options: Selection) -> float:
     return options.timeout or (Patience(SSH_SECONDS) if options.via is Via.SSH else OVERVIEW_SECONDS)
 
 
+def worst_first(status: ClusterStatus) -> tuple[int, bool, int]:
+    """The key that sorts clusters. Among critical ones, an outage comes before bad settings or a failing backup."""
+    has_outage = any(issue.code.is_outage for issue in status.issues)
+    return -list(Health).index(status.health), not has_outage, -len(status.issues)
+
+
 class Line:
     """One cluster of an overview. `opened` returns it, or a status that says why it cannot be opened."""
 
@@ -86,7 +92,7 @@ class Statuses:
         if self._only is not None:
             return [self._only.status(self._options.timeout) if isinstance(self._only, Cluster) else self._only]
         found = overview_of(self._lines, self._options, on_answer)
-        return sorted(found, key=lambda now: (-list(Health).index(now.health), -len(now.issues)))
+        return sorted(found, key=worst_first)
 
     def rejections(self, found: Sequence[ClusterStatus]) -> dict[str, UsageError]:
         """Return the error of each cluster whose controllers reject the administrator's certificate.

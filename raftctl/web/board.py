@@ -6,6 +6,7 @@ import re
 import shlex
 import threading
 import time
+from collections.abc import Collection
 from typing import Final
 
 import msgspec
@@ -13,6 +14,7 @@ import msgspec
 from raftctl import __version__
 from raftctl.client import wording
 from raftctl.client.lookup import has_inventory, inventory_file, known_cluster, known_clusters
+from raftctl.client.overview import worst_first
 from raftctl.client.selection import Selection, Via
 from raftctl.inventory.model import ClusterInventory
 from raftctl.planner.prediction.explanation import Explanation
@@ -24,6 +26,7 @@ from raftctl.waiting import Deadline
 from raftctl.web import summary
 from raftctl.web.watch import (
     OVERVIEW_SECONDS,
+    WANTED_SECONDS,
     Item,
     Look,
     Poll,
@@ -38,11 +41,10 @@ from raftctl.web.watch import (
 
 STALE_SECONDS: Final = 8.0  # a round with a silent host takes 3 s, and the next one ends 4 s later
 INVENTORY_SECONDS: Final = 2.0
-CHOICE_SECONDS: Final = 3.0  # how long a slow cluster may delay the choice of the worst one
 
 # A command is pasted into a shell, and an issue can quote a table's name or an error. So it has only harmless
 # characters, and no flag that would answer its question for confirmation.
-_FLAGS: Final = "help|authority|to|via|for|dry-run|repair|even-if-healthy"
+_FLAGS: Final = "help|authority|to|via|for|dry-run|repair|even-if-healthy|steps"
 _WORD: Final = rf"(?:[a-zA-Z0-9_][a-zA-Z0-9_:=-]*(?:\.[a-zA-Z0-9_:=-]+)*|--(?:{_FLAGS}))"
 _COMMAND: Final = re.compile(rf"`(raftctl(?: {_WORD})+)`|(?<=Run: )(raftctl(?: {_WORD})+)$")
 
@@ -83,7 +85,7 @@ def parts(text: str) -> list[Part]:
 
 
 class ClusterLine(msgspec.Struct, frozen=True):
-    """One cluster in the list of all. `health` is None until it has answered."""
+    """One cluster in the list of all. `health` and `age_seconds` are None until it has answered."""
 
     name: str
     health: Health | None = None
@@ -93,6 +95,7 @@ class ClusterLine(msgspec.Struct, frozen=True):
     problem: str = ""
     stale: bool = False
     release: str = ""
+    age_seconds: float | None = None
 
 
 class HistoryView(msgspec.Struct, frozen=True):
@@ -155,35 +158,41 @@ class Board:
         self._watches: dict[str, Watch] = {}
         self._watch(known_clusters(self._options))
         self._inventory: Poll[None] = Poll(self._reload, pause_seconds=INVENTORY_SECONDS, closed=self._closed)
-        self._choice: Deadline | None = None
+        self._choosing = Deadline(0.0)  # it runs while a browser waits for the choice of the worst cluster
+        self._choosing_since = 0.0
 
     def close(self) -> None:
         self._closed.set()
 
     def page(self, cluster: str, history_version: str) -> Page:
-        """Return the page for `cluster`, or with "" for the one that the page starts with."""
+        """Return the page for `cluster`, or for the one that the page starts with if there is no such cluster."""
         watches, errors = self._watches, []
         if error := self._inventory.latest().error:
             errors.append(f"The inventory has changed, and cannot be read. The page uses the earlier one: {error}")
-        if cluster and cluster not in watches:
-            errors.append(f"The inventory has no cluster {cluster}.")
         only = next(iter(watches)) if len(watches) == 1 else None
         name = next((one for one in (cluster, self._named, only) if one in watches), None)
         look = watches[name].look.latest() if name else Reading[Look]()
-        lines = [_shown_line(one, look) if one == name else _other_line(one, watch) for one, watch in watches.items()]
-        lines.sort(key=lambda line: -list(Health).index(line.health or Health.OK))
+        is_known = name is not None or self._have_all_answered(watches.values())
+        ranked = [_shown_line(one, look) if one == name else _other_line(one, watch) for one, watch in watches.items()]
+        lines = [line for _, line in sorted(ranked, key=lambda pair: pair[0])]
         shown = None
         if name and look.value:
             flags = self._flags(watches[name].inventory)
             shown = _shown(watches[name], look.value, look.age_seconds, history_version, flags)
         if look.error:
             errors.append(f"The status cannot be read: {look.error}")
-        return Page(int(time.time() * 1000), lines, name or self._worst(lines), shown, errors)
+        worst = lines[0].name if is_known and lines else None
+        return Page(int(time.time() * 1000), lines, name or worst, shown, errors)
 
-    def _worst(self, lines: list[ClusterLine]) -> str | None:
-        self._choice = self._choice or Deadline(CHOICE_SECONDS)
-        is_known = all(line.health for line in lines) or self._choice.has_passed
-        return lines[0].name if lines and is_known else None
+    def _have_all_answered(self, watches: Collection[Watch]) -> bool:
+        """Whether each cluster has been asked since the browser came. A silent one is critical after its deadline."""
+        if self._choosing.has_passed:
+            self._choosing_since = time.monotonic()
+            for watch in watches:
+                watch.overview.hurry()
+        have_all = all(watch.overview.latest().tried_monotonic >= self._choosing_since for watch in watches)
+        self._choosing = Deadline(0.0 if have_all else WANTED_SECONDS)
+        return have_all
 
     def _flags(self, inventory: ClusterInventory) -> str:
         flags = ["-i", str(self._path.absolute())] if has_inventory(inventory) else []
@@ -211,6 +220,7 @@ def _shown(watch: Watch, look: Look, age_seconds: float, history_version: str, f
         wording.mixed_versions,
         wording.pending_restarts,
         wording.kept_data,
+        _comparison,
     )
     return Shown(
         age_seconds=age_seconds,
@@ -230,6 +240,10 @@ def _shown(watch: Watch, look: Look, age_seconds: float, history_version: str, f
     )
 
 
+def _comparison(status: ClusterStatus) -> list[str]:
+    return [text] if status.comparison and (text := wording.comparison_text(status.comparison)) else []
+
+
 def _without_gtids(row: MemberRow) -> MemberRow:
     """A GTID set can have a megabyte, and the page shows none."""
     mysql = row.mysql and msgspec.structs.replace(row.mysql, gtid_executed=None, gtid_received=None)
@@ -246,20 +260,25 @@ def _losses(watch: Watch, status: ClusterStatus) -> Losses:
     return Losses(found.losses if found and is_current else [])
 
 
-def _shown_line(name: str, look: Reading[Look]) -> ClusterLine:
-    return _line(name, look.value.status if look.value else None, look.error, stale=look.age_seconds > STALE_SECONDS)
+_Ranked = tuple[tuple[int, ...], ClusterLine]
 
 
-def _other_line(name: str, watch: Watch) -> ClusterLine:
+def _shown_line(name: str, look: Reading[Look]) -> _Ranked:
+    return _line(name, look.value.status if look.value else None, look.error, look.age_seconds, STALE_SECONDS)
+
+
+def _other_line(name: str, watch: Watch) -> _Ranked:
     reading = watch.overview.latest()
-    return _line(name, reading.value, reading.error, stale=reading.age_seconds > 2 * OVERVIEW_SECONDS)
+    return _line(name, reading.value, reading.error, reading.age_seconds, 2 * OVERVIEW_SECONDS)
 
 
-def _line(name: str, status: ClusterStatus | None, error: str | None, *, stale: bool) -> ClusterLine:
+def _line(name: str, status: ClusterStatus | None, error: str | None, age: float, stale_seconds: float) -> _Ranked:
+    """The order is that of `status`. A cluster without an answer comes before the healthy ones."""
     if status is None:
-        return ClusterLine(name, problem=error or "")
+        return (1,), ClusterLine(name, problem=error or "")
     primary = status.primary or ("unknown" if status.phase is None else "none")
     problem = error or wording.first_problem(status)
     tolerated = None if status.phase is None else status.failures_tolerated
     quorum, release = wording.quorum_text(status), wording.releases(status)
-    return ClusterLine(name, status.health, primary, quorum, tolerated, problem, stale, release)
+    line = ClusterLine(name, status.health, primary, quorum, tolerated, problem, age > stale_seconds, release, age)
+    return (0 if status.health is not Health.OK else 1 if error else 2, *worst_first(status)), line

@@ -6,6 +6,7 @@ and ten browsers cost the cluster no more than one."""
 from __future__ import annotations
 
 import dataclasses
+import math
 import threading
 import time
 from collections.abc import Callable, Iterable, Sequence
@@ -274,12 +275,15 @@ class Watch:
 
 @dataclasses.dataclass(frozen=True)
 class Reading[T]:
-    """The last answer, None before the first. `error`: why the last attempt failed; `value` is older then."""
+    """The last answer, None before the first. `error`: why the last attempt failed; `value` is older then.
+
+    `tried_monotonic`: when the last attempt began, whatever its result."""
 
     value: T | None = None
     error: str | None = None
     asked_at: float = 0.0
     asked_monotonic: float = 0.0
+    tried_monotonic: float = -math.inf
 
     @property
     def age_seconds(self) -> float:
@@ -300,6 +304,7 @@ class Poll[T]:
         self._lock = threading.Lock()
         self._wanted = Deadline(0.0)
         self._runs = False
+        self._hurry = threading.Event()
 
     def latest(self) -> Reading[T]:
         """Return at once what is known, and keep asking."""
@@ -310,16 +315,22 @@ class Poll[T]:
                 self._runs = True
         return self.reading
 
+    def hurry(self) -> None:
+        """Let the next question follow without a pause."""
+        self._hurry.set()
+
     def _run(self) -> None:
         while self._is_wanted():
+            self._hurry.clear()
             began = time.time(), time.monotonic()
             try:
-                self.reading = Reading(self._ask(self.reading.value), None, *began)
+                self.reading = Reading(self._ask(self.reading.value), None, *began, began[1])
             except RaftctlError as error:
-                self.reading = dataclasses.replace(self.reading, error=str(error))
+                self.reading = dataclasses.replace(self.reading, error=str(error), tried_monotonic=began[1])
             except Exception as error:  # noqa: BLE001 (outermost edge: the page must show a bug, not freeze)
-                self.reading = dataclasses.replace(self.reading, error=f"internal error: {error!r}")
-            self._closed.wait(self._pause_seconds)
+                bug = f"internal error: {error!r}"
+                self.reading = dataclasses.replace(self.reading, error=bug, tried_monotonic=began[1])
+            self._hurry.wait(self._pause_seconds)
 
     def _is_wanted(self) -> bool:
         with self._lock:

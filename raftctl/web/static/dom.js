@@ -49,6 +49,11 @@ function clock(ms) {
   return day(date) === day(new Date()) ? time : `${day(date)} ${time}`;
 }
 
+/** The controllers write times in UTC. One that follows a flag belongs to a command, and stays. */
+function localTimes(text) {
+  return text.replace(/(?<=\s)(?<!--\S+\s)\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ/g, (utc) => (Number.isNaN(Date.parse(utc)) ? utc : clock(Date.parse(utc))));
+}
+
 function zone() {
   const parts = new Intl.DateTimeFormat("en", { timeZoneName: "short" }).formatToParts();
   return parts.find((part) => part.type === "timeZoneName").value;

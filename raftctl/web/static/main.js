@@ -7,7 +7,7 @@ const FIRST_ITEMS = 12;
 const ICON_COLOURS = { ok: "#1a9850", degraded: "#e0a000", critical: "#e0342c" };
 
 const token = new URLSearchParams(location.search).get("token");
-const newView = () => ({ open: new Set(), onlyChanges: false, shownItems: FIRST_ITEMS });
+const newView = () => ({ open: new Set(), onlyChanges: false, shownItems: FIRST_ITEMS, allClusters: false });
 const state = {
   page: { clusters: [], cluster: null, shown: null, errors: [] },
   receivedAt: { wall: Date.now(), monotonic: performance.now() },
@@ -15,6 +15,7 @@ const state = {
   history: { version: "", items: [] },
   view: newView(),
   toast: null,
+  missing: null, // a cluster that the address named, and the inventory lacks
 };
 
 function wantedCluster() {
@@ -44,8 +45,11 @@ async function ask() {
 }
 
 function receive(page) {
+  const wanted = wantedCluster();
+  const isKnown = page.clusters.some((one) => one.name === wanted);
+  if (wanted && !isKnown) state.missing = wanted;
   // Stay with the first choice. The page must not jump when another cluster becomes the worst.
-  if (page.cluster && !location.hash && page.clusters.length > 1) history.replaceState(null, "", `#${encodeURIComponent(page.cluster)}`);
+  if (page.cluster && !isKnown && (wanted || page.clusters.length > 1)) history.replaceState(null, "", `#${encodeURIComponent(page.cluster)}`);
   const { version = "", items = null } = page.shown?.history ?? {};
   if (items || !version) state.history = { version, items: items ?? [] };
   Object.assign(state, { page, failure: null, receivedAt: { wall: Date.now(), monotonic: performance.now() } });
@@ -57,7 +61,7 @@ function freshness() {
   const waitedMs = Math.max(Date.now() - receivedAt.wall, performance.now() - receivedAt.monotonic);
   const ageSeconds = (page.shown?.age_seconds ?? 0) + waitedMs / 1000;
   const asOfMs = page.now_ms - 1000 * page.shown?.age_seconds;
-  return { ageSeconds, asOfMs, nowMs: page.now_ms + waitedMs, stale: failure !== null || ageSeconds > page.stale_seconds };
+  return { ageSeconds, waitedMs, asOfMs, nowMs: page.now_ms + waitedMs, stale: failure !== null || ageSeconds > page.stale_seconds };
 }
 
 function banners(page, fresh) {
@@ -65,6 +69,7 @@ function banners(page, fresh) {
   const why = state.failure ?? "raftctl is waiting for members that answer slowly or not at all.";
   return el("div.banners", { role: "alert" },
     fresh.stale && el("p.banner", { id: "stale" }, el("b", `Stale. ${old}`), ` ${why}`),
+    state.missing && el("p.notice.warning", { id: "missing" }, `The inventory has no cluster ${state.missing}.`),
     page.errors.map((text) => el("p.notice.warning", text)));
 }
 
@@ -80,10 +85,11 @@ function draw() {
       memberTable(shown.members),
     ]
     : el("section.hero.plain", el("div.verdict", el("h1", `Asking ${page.cluster ?? "the clusters"}…`), quiet("Through SSH, this can take up to 45 s.")));
+  const clusters = page.clusters.length > 0 && clusterTable(page, fresh, view);
   patch(document.getElementById("page"), el(fresh.stale ? "div.stale" : "div", { id: "page" },
     header(page, fresh),
     banners(page, fresh),
-    el("main", sections, page.clusters.length > 0 && clusterTable(page, fresh)),
+    el("main", page.clusters.length > 1 ? [clusters, sections] : [sections, clusters]),
     el("footer", `raftctl ${page.version ?? ""} · read only · times in ${zone()}`),
     el("div.toast", { role: "status" }, toast && el("p", `${toast.label} `, el("code", toast.text)))));
   drawTab(page.cluster, fresh.stale ? "stale" : shown?.health);
@@ -120,6 +126,7 @@ document.addEventListener("click", (event) => {
   if (asked.toggle && !view.open.delete(Number(asked.toggle))) view.open.add(Number(asked.toggle));
   if (asked.open) Object.assign(view, { onlyChanges: true, open: view.open.add(Number(asked.open)) });
   if (asked.only) view.onlyChanges = asked.only === "true";
+  if ("all" in asked) view.allClusters = !view.allClusters;
   if ("more" in asked) view.shownItems += 50;
   const target = asked.jump;
   draw();
@@ -128,7 +135,7 @@ document.addEventListener("click", (event) => {
 
 addEventListener("hashchange", () => {
   state.page = { ...state.page, cluster: wantedCluster() || null, shown: null };
-  Object.assign(state, { view: newView(), history: { version: "", items: [] } });
+  Object.assign(state, { view: newView(), missing: null, history: { version: "", items: [] } });
   draw();
   scrollTo(0, 0);
 });

@@ -9,13 +9,14 @@ const PHASES = {
   open: "apply and open",
   "first-write": "until the first write",
 };
+const FIRST_CLUSTERS = 5;
 const COPY_ICON = "M5.5 5.5h8v8h-8zM10.5 3.5V2.5h-8v8h1";
 
 const pill = (text, tone) => el(`span.pill.${tone}`, text);
 const card = (id, title, ...content) => el("section.card", { id }, el("h2", title), content);
 const quiet = (...text) => el("p.quiet", text);
 /** Show what stands between two backticks as code. */
-const withCode = (text) => text.split(/`([^`]+)`/).map((piece, at) => (at % 2 ? el("code.inline", piece) : piece));
+const withCode = (text) => text.split(/`([^`]+)`/).map((piece, at) => (at % 2 ? el("code.inline", piece) : localTimes(piece)));
 
 function table(titles, rows) {
   const cells = (row) => row.map((cell, at) => el("td", { "data-label": titles[at] }, el("span", cell ?? "–")));
@@ -54,7 +55,7 @@ function sentence(parts, flags) {
   return parts.map(({ text, is_command: isCommand }) => {
     const whole = `${text} ${flags}`.trim();
     const icon = el("svg", { viewBox: "0 0 16 16", "aria-hidden": "true" }, el("path", { d: COPY_ICON }));
-    return isCommand ? el("button.command", { "data-copy": whole, title: `Copy: ${whole}` }, el("code", text), icon) : text;
+    return isCommand ? el("button.command", { "data-copy": whole, title: `Copy: ${whole}` }, el("code", text), icon) : localTimes(text);
   });
 }
 
@@ -121,7 +122,7 @@ function historyLine(line, time) {
   return el("li.line", { "data-kind": line.kind },
     el("time", time),
     el(`span.kind.${TONES[line.severity]}`, line.kind),
-    el("span.why", line.member && el("b", `${line.member} `), line.why, !["", "raftctl", line.member].includes(line.by) && el("span.quiet", ` by ${line.by}`)));
+    el("span.why", line.member && el("b", `${line.member} `), localTimes(line.why), !["", "raftctl", line.member].includes(line.by) && el("span.quiet", ` by ${line.by}`)));
 }
 
 function historyChange({ line, change }, isOpen) {
@@ -177,12 +178,18 @@ function memberTable(members) {
   return card("members", "Members", table(titles, members.map(row)));
 }
 
-function clusterTable(page, { stale }) {
+/** A large fleet shows only its first rows, so that the open cluster stays on the first screen. */
+function clusterTable(page, { stale, waitedMs }, { allClusters }) {
   const health = (one) => (one.stale || stale ? pill(`was ${one.health}`, "plain") : pill(one.health, TONES[one.health]));
   const row = (one) => [
     el("a", { href: `#${encodeURIComponent(one.name)}`, "aria-current": one.name === page.cluster }, one.name),
-    one.health ? health(one) : "asking…", one.primary, one.quorum, one.failures_tolerated, one.release || null,
-    one.problem ? el("span", { title: one.problem }, one.problem) : null,
+    one.health ? health(one) : "asking…", one.age_seconds == null ? null : roughly(one.age_seconds + waitedMs / 1000),
+    one.primary, one.quorum, one.failures_tolerated, one.release || null, one.problem ? localTimes(one.problem) : null,
   ];
-  return card("clusters", "All clusters", table(["Cluster", "Health", "Primary", "Quorum", "Can lose", "raftctl", "Problem"], page.clusters.map(row)));
+  const listed = page.clusters.filter((one, at) => allClusters || at < FIRST_CLUSTERS || one.name === page.cluster);
+  const troubled = page.clusters.filter((one) => !listed.includes(one) && one.health !== "ok").length;
+  const more = `Show all ${page.clusters.length} clusters${troubled ? ` (${troubled} more not known to be ok)` : ""}`;
+  return card("clusters", "All clusters, the worst first",
+    table(["Cluster", "Health", "Age", "Primary", "Quorum", "Can lose", "raftctl", "Problem"], listed.map(row)),
+    page.clusters.length > FIRST_CLUSTERS && el("button.plain", { "data-all": "", "aria-expanded": allClusters }, allClusters ? "Show only the worst" : more));
 }

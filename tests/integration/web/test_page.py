@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import signal
 from urllib.parse import urlsplit
@@ -9,12 +10,14 @@ from urllib.parse import urlsplit
 import pytest
 import yaml
 
+from raftctl.cluster.comparisons import Round
 from raftctl.cluster.state import HistoryEntry, Pause
 from raftctl.planner.prediction.explanation import Explanation
 from raftctl.reports.facts import MySQLState
 from raftctl.reports.observation import Reader
 from tests.support.builders.backup_reports import HOUR, NOW, with_backups
 from tests.support.builders.fake_controllers import fake_cluster, make_credentials
+from tests.support.builders.fake_fleet import fake_fleet
 from tests.support.builders.member_facts import healthy, replace, with_mysql, with_mysql_state, with_state
 from tests.support.builders.zoned_facts import answers_in, zoned
 from tests.support.program import run_program
@@ -210,6 +213,61 @@ def test_it_starts_with_the_worst_cluster_and_opens_another(browser, orders):
         browser.evaluate("history.back()")
         browser.wait_for_element('#page:not(:has([data-change])) [data-code="quorum-unknown"]')
     assert browser.errors == []
+
+
+@pytest.fixture
+def fleet(tmp_path):
+    with fake_fleet(tmp_path) as made:
+        yield made
+
+
+@pytest.mark.parametrize("address", ["", "#unknown"])
+def test_it_opens_on_a_dead_site_beside_a_healthy_cluster_and_a_typo(browser, fleet, address):
+    fleet.add("billing")
+    fleet.add("typo")
+    fleet.groups["typo"]["vars"]["raftctl"] = {"durabilty": "all"}
+    fleet.add_silent("shop")
+    order = [one["cluster"] for one in json.loads(fleet.raftctl("status", "-o", "json", timeout="6s").stdout)]
+    with start_web(fleet.inventory(), "--timeout", "6s") as web:
+        browser.open(web.url + address)
+        browser.wait_for_element('[data-health="critical"]')
+        assert (browser.evaluate("location.hash"), len(browser.all("#missing"))) == ("#shop", len(address) > 0)
+        assert browser.all("#clusters a") == order == ["shop", "typo", "billing"]
+        assert browser.all("main > *", "id")[:2] == ["clusters", "health"]
+        assert all(age.split()[0].isdigit() for age in browser.all('#clusters [data-label="Age"]'))
+        cells = '#clusters [data-label="Problem"] > span'
+        assert max(browser.all(cells, "scrollWidth - one.parentNode.clientWidth")) <= 0
+    assert browser.errors == []
+
+
+def test_a_large_fleet_leaves_the_open_cluster_on_the_first_screen(browser, fleet):
+    fleet.add("billing")
+    for number in range(12):
+        fleet.add_stopped(f"shop-{number}")
+    with start_web(fleet.inventory()) as web:
+        browser.open(f"{web.url}#billing")
+        browser.wait_for_element('[data-health="ok"]')
+        wait_until(lambda: "12" in browser.all("header button")[0].split(), what="all answers")
+        assert "billing" in browser.all("#clusters a")
+        assert browser.all("h1", "getBoundingClientRect().bottom")[0] < 800
+        browser.click("[data-all]")
+        assert len(browser.all("#clusters a")) == 13
+
+
+def test_the_end_of_a_pause_and_the_last_comparison_are_in_the_browsers_time(browser, orders):
+    answers, at_ms = healthy(), 1_900_000_000_000  # 2030-03-17T17:46:40Z
+    last = Round(began_ms=at_ms + 1000, tables=3)
+    compared = replace(answers["db1"].state.comparisons, equal_ms=last.began_ms, last_round=last)
+    serve(orders, with_state(answers, paused=Pause("patching", "eve", 1000, at_ms), comparisons=compared))
+    browser.call("Emulation.setTimezoneOverride", timezoneId="Asia/Shanghai")
+    try:
+        with start_web(orders.inventory) as web:
+            open_all(browser, web)
+            for part in ('[data-code="paused"]', "#clusters"):
+                assert "2030-03-18 01:46:40" in browser.all(part)[0]
+            assert "2030-03-18 01:46:41" in browser.all(".remark")[0]
+    finally:
+        browser.call("Emulation.setTimezoneOverride", timezoneId="")
 
 
 def test_everything_arrives_through_ssh(browser, orders, tmp_path):

@@ -108,6 +108,14 @@ def test_the_page_lists_a_cluster_with_a_typo_and_the_releases(fleet):
     assert (page.errors, "durabilty" in page.clusters[0].problem) == ([], True)
 
 
+def test_the_page_chooses_the_worst_cluster_from_new_answers(fleet):
+    with contextlib.closing(Board(Selection(fleet.inventory(), timeout=60))) as board:
+        assert wait_until(lambda: board.page("", "").cluster, what="a choice", timeout=60) == "shop-1"
+        for key in ("GET /v1/status", "GET /v1/member"):
+            fleet.everyone("billing", key, (500, b""))
+        assert wait_until(lambda: board.page("", "").cluster, what="the next visitor's choice", timeout=60) == "billing"
+
+
 # --- selecting ---------------------------------------------------------------------------------------
 
 
@@ -171,7 +179,7 @@ def test_the_overview_has_each_release(empty):
 def test_history_merges_the_clusters_that_answer(fleet):
     fleet.add_stopped("shop-3")
     for name, times in {"shop-1": (1000, 4000), "shop-2": (2000, 3000)}.items():
-        entries = [HistoryEntry(index=at, at_ms=at, kind="admit", epoch=1, by="raftctl") for at in times]
+        entries = [HistoryEntry(index=at, at_ms=at, kind="resume", epoch=1, by="raftctl") for at in times]
         fleet.everyone(name, "GET /v1/history", (200, entries))
     done = fleet.raftctl("history", "-c", "shop-*", "-n", "3", "-o", "json")
     assert (done.returncode, listed(done, "at_ms")) == (3, [("shop-2", 2000), ("shop-2", 3000), ("shop-1", 4000)])
