@@ -79,13 +79,16 @@ _ACKS = "rpl_semi_sync_source_wait_for_replica_count"
 
 
 class BootstrapReport(msgspec.Struct, kw_only=True):
-    """What bootstrap changed, or would change with `dry_run`."""
+    """What bootstrap changed, or would change with `dry_run`.
+
+    `on_hosts`: those of `changed` that are only a host's files, units and settings of mysqld."""
 
     cluster: str
     dry_run: bool
     primary: str = ""
     changed: list[str] = []
     warnings: list[Finding] = []
+    on_hosts: list[str] = []
 
 
 def bootstrap(
@@ -377,6 +380,7 @@ class _Bootstrap:
         )
         in_order = sorted(plans, key=lambda plan: plan.host.name == (first.name if first else self._primary))
         changes = [line for plan in in_order for line in plan.changes]
+        self._report.on_hosts = [line for plan in plans for line in plan.changes if line not in plan.turned_off]
         if first is None:
             changes += self._replacement.describe(state) if self._replacement else []
             self._report.warnings += check_stand_in(state, [plan.host.name for plan in plans if plan.restart])

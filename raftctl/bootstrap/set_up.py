@@ -67,13 +67,19 @@ class HostPlan(msgspec.Struct, frozen=True, kw_only=True):
             lines += self.server.lines
         if names:
             lines.append(f"files written to {self.host.directory}: {', '.join(names)}")
-        if any(file.path == HostLayout(self.host.directory).backup and not file.data for file in self.files):
-            lines.append("backups turned off; the repository stays as it is")
-        if any(file.path == HostLayout(self.host.directory).publish and not file.data for file in self.files):
-            lines.append("publishing turned off; the records stay as they are")
         if self.start or self.restart:
             lines.append("controller started" if self.start else "controller restarted with its new files")
-        return [f"{self.host.name}: {line}" for line in lines]
+        return [*(f"{self.host.name}: {line}" for line in lines), *self.turned_off]
+
+    @property
+    def turned_off(self) -> list[str]:
+        """Those of `changes` that end a service."""
+        layout, emptied = HostLayout(self.host.directory), {file.path for file in self.files if not file.data}
+        texts = {
+            layout.backup: "backups turned off; the repository stays as it is",
+            layout.publish: "publishing turned off; the records stay as they are",
+        }
+        return [f"{self.host.name}: {text}" for path, text in texts.items() if path in emptied]
 
 
 def plan_host(

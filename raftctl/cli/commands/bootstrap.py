@@ -18,7 +18,7 @@ from raftctl.cli.confirmation import DryRun, Yes, approved, show_plan
 from raftctl.cli.in_turn import Change, Plan, change_in_turn
 from raftctl.cli.options import Options, with_options
 from raftctl.cli.several import advising, ask_each, require_all, several
-from raftctl.cli.shipped import SHARE
+from raftctl.cli.shipped import SHARE, with_paths
 from raftctl.cli.views.advised import with_selection, wrapped
 from raftctl.cli.views.progress import shown
 from raftctl.cli.views.render import console, emit, line, result, say_where
@@ -26,7 +26,7 @@ from raftctl.controller.process.log_lines import printable
 from raftctl.errors import NoQuorumError, RaftctlError, RefusedError, UsageError
 lazy from raftctl.bootstrap.checks.finding import Finding, failure, failures
 lazy from raftctl.bootstrap.checks.host_facts import GATHER_SECONDS
-lazy from raftctl.bootstrap.run import TIMEOUT_SECONDS, begin, examine
+lazy from raftctl.bootstrap.run import TIMEOUT_SECONDS, BootstrapReport, begin, examine
 lazy from raftctl.bootstrap.run import bootstrap as run
 lazy from raftctl.bootstrap.set_up import PreflightError
 lazy from raftctl.client.cluster import open_cluster, requester
@@ -74,6 +74,8 @@ def bootstrap(
     An existing primary stays the primary, and its replicas keep their data. Empty servers get a copy. If a step fails,
     the servers are put back. You can run the command again at any time: it does only what is missing.
 
+    It ends with its warnings and the next step. With -v, it also lists the changes on each host.
+
     On a running cluster, it installs this release. It then raises the cluster version, which ends the way back.
 
     With a list or pattern in `-c`, it updates those clusters in turn, and stops at the first failure. They must exist.
@@ -116,6 +118,7 @@ def _bootstrap(
 ) -> None:
     cluster = managed_cluster(options)
     timeout = options.timeout or TIMEOUT_SECONDS
+    is_new = not presence.exists(cluster.credentials / "secrets.json")
     try:
         with begin(cluster, dry_run=dry_run) as runner:
             if dry_run or not yes:
@@ -151,9 +154,23 @@ def _bootstrap(
         require_any_host(cluster, error.findings)
         raise
     open_cluster(options).status()  # saves mysqld's certificates, which `--via direct` needs later
-    show_findings(report.warnings)
+    _conclude(report, options, is_new=is_new)
+
+
+def _conclude(report: BootstrapReport, options: Options, *, is_new: bool) -> None:
+    """End with what the DBA still has to act on."""
+    left_out = set() if options.verbose else set(report.on_hosts)
     done = "is set up" if report.changed else "was already set up: nothing was changed"
-    result([*report.changed, f"{report.cluster} {done}; the primary is {report.primary}"], report, options.output)
+    lines = [text for text in report.changed if text not in left_out]
+    document = {name: value for name, value in to_plain(report).items() if name != "on_hosts"}
+    result([*lines, f"{report.cluster} {done}; the primary is {report.primary}"], document, options.output)
+    show_findings(report.warnings)
+    steps = ["see to the warnings above, and check again with `raftctl doctor`"] if report.warnings else []
+    if is_new:
+        steps.append(with_paths("connect your applications, as docs/operate/applications.md describes"))
+    if options.output is Output.TABLE and (steps or report.changed):
+        text = "; then ".join(steps or ["look at the cluster with `raftctl status`"])
+        line(text, "bold", label="next: ", file=sys.stderr, wraps=False)
 
 
 @contextlib.contextmanager
