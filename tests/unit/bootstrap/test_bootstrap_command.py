@@ -9,6 +9,11 @@ from pathlib import Path
 
 import pytest
 
+from raftctl.bootstrap.checks.finding import warning
+from raftctl.bootstrap.run import BootstrapReport
+from raftctl.cli.app import Output
+from raftctl.cli.commands.bootstrap import _conclude
+from raftctl.cli.options import Options
 from tests.support.program import run_program
 
 
@@ -114,3 +119,15 @@ def test_it_refuses_before_it_asks_any_host(
     done = raftctl(path, "bootstrap", flag)
     assert (done.returncode, done.stderr.splitlines()) == (status, [error, hint])
     assert [file for file in (tmp_path / ".raftctl").rglob("*") if file.is_file()] == []
+
+
+def test_it_ends_with_its_warnings_and_the_next_step(capsys: pytest.CaptureFixture[str]) -> None:
+    changed, warnings = ["db1: files written", "version raised"], [warning("db1", "clock", "is wrong", "set it")]
+    report = BootstrapReport(cluster="orders", dry_run=False, changed=changed, on_hosts=changed[:1], warnings=warnings)
+    for verbose, shown in ((False, changed[1:]), (True, changed)):
+        _conclude(report, Options(verbose=verbose), is_new=False)
+        out, err = capsys.readouterr()
+        assert (out.splitlines()[:-1], [line.split()[0] for line in err.splitlines()]) == (shown, ["warn:", "next:"])
+    _conclude(report, Options(output=Output.JSON), is_new=False)
+    document = json.loads(capsys.readouterr().out)
+    assert (document["changed"], "on_hosts" in document) == (changed, False)
