@@ -31,6 +31,7 @@ from raftctl.controller.coordination.messages import (
     refused,
     rejected,
 )
+from raftctl.controller.log_texts import of_decision, without_durations
 from raftctl.controller.process.tasks import wait_for
 from raftctl.migrations.log import edge
 from raftctl.planner.advised import refused_commands
@@ -295,7 +296,7 @@ class Leader:
 
     async def _propose(self, command: AnyCommand) -> None:
         state, now = self._log.state, self._clock()
-        logger.info("propose: %s", command)
+        logger.info("proposes to %s", of_decision(command))
         outcome = await self._log.propose(command)
         if not outcome.applied:
             logger.info("the cluster rejected the proposal (%s)", outcome.rejection)
@@ -314,10 +315,10 @@ class Leader:
         self._wake.set()
 
     async def _record_refusals(self, refusals: tuple[Refusal, ...]) -> None:
-        before = tuple(r for r in self.refusals if r.reason is not Reason.RAFT_REFUSED)
+        before = {without_durations(r.text) for r in self.refusals if r.reason is not Reason.RAFT_REFUSED}
         self.refusals = refusals
         for refusal in refusals:
-            if refusal not in before:
+            if without_durations(refusal.text) not in before:
                 logger.warning("waiting: %s (%s)", refusal.text, refusal.reason.value)
         state = self._log.state
         for refusal in refusals:

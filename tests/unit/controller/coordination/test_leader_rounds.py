@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 from typing import Any, cast
+from unittest.mock import AsyncMock
 
 import msgspec
 import pytest
 
-from raftctl.cluster.state import Phase
+from raftctl.cluster.state import ClusterState, Pause, Phase
 from raftctl.consensus.types import NotLeader
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.leader import Leader
+from raftctl.planner.semi_sync.failover import consider_failover
 from raftctl.raftnode.raft_node import RaftNode
 from raftctl.reports.facts import MemberReport, MySQLState
 from tests.support.builders.planner_builders import a_replica, a_report, a_state
@@ -81,3 +83,20 @@ def test_rounds_are_frequent_while_something_has_to_change() -> None:
     assert Rounds().pause == 0.5
     assert Rounds(phase=Phase.FAILOVER).pause == 0.1
     assert Rounds(sync_set=("db1", "db2")).pause == 0.1, "db3 comes back"
+
+
+async def test_a_failover_that_is_held_back_tells_the_real_time_and_is_logged_once(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    leader = Rounds(paused=Pause("patching", "eve", 0))
+    monkeypatch.setattr(leader._log, "propose", AsyncMock())
+
+    def decided(state: ClusterState) -> Any:
+        for member in ("db2", "db3"):
+            leader.book.add(a_report(member, state=STATE), state, leader.now)
+        return consider_failover(state, leader.book.view(now=leader.now, version_since=0, failover_since=0, hung_up={}))
+
+    for leader.now in (3.0, 20.0, 39.0):
+        await leader._record_refusals((decided(leader._log.state),))
+    assert ("39 s" in leader.refusals[0].text, len(caplog.records)) == (True, 1)
+    assert "39 s" in decided(STATE).why
