@@ -74,7 +74,7 @@ all:
                                                # RAFTCTL_MYSQL_PASSWORD; neither for socket authentication
 
           # mysqld:                            # example: MySQL variables for all members, as in my.cnf. On a running
-            # max_connections: 1000            # cluster: `raftctl config set mysqld.NAME=VALUE`
+            # max_connections: 1000            # cluster, `raftctl config apply` sets them
             # innodb_buffer_pool_size: 2G
 
           # publish:                           # example: keep a name on the primary: docs/operate/applications.md

@@ -219,9 +219,10 @@
         argv: [/opt/raftctl/raftctl, controller, release-binlogs, --config, "{{ raftctl_directory }}/controller.yaml"]
         removes: "{{ raftctl_directory }}/state/binlog-hold.json"
 
-    - name: Delete the command, unless a package owns it
+    - name: Delete the command, unless a package owns it or another cluster on this witness needs it
       ansible.builtin.command:
-        argv: [find, /usr/bin/raftctl, -lname, "{{ runtime }}/raftctl", -print, -delete]
+        argv: [sh, -s, --, /usr/bin/raftctl, "{{ runtime }}", /usr/local/lib/systemd/system]
+        stdin: "{{ lookup('file', 'pass_command_on.sh') }}"
       register: command
       changed_when: command.stdout != ''
       failed_when: false

@@ -105,17 +105,17 @@ def settings() -> str:
     mysql = member_settings(
         version=(9, 7, 0), server_id=1, report_host="192.0.2.11", report_port=3306, admin_port=33062
     )
-    defaults = ", ".join(f"`{setting.variable}`" for setting in mysql if setting.is_default)
+    defaults = ", ".join(f"`{setting.variable}`" for setting in mysql if setting.is_default and not setting.outlives)
     return f"""# Settings
 
 All settings are in the inventory, an Ansible file. This is `inventory.example.yaml`, which shows every setting and its
 default as a comment.
 
 `bootstrap` reads the section `raftctl:` when it creates the cluster. Afterwards the cluster's own log has the settings:
-`raftctl config show` lists them, and `raftctl config set` changes {changeable}.
+`raftctl config show` lists them, and [`raftctl config apply`](../operate/operations.md#settings) or `raftctl config set` changes {changeable}.
 With `engine: group`, it also changes {in_group}.
 It sets [MySQL variables](../operate/operations.md#mysql-variables) as `mysqld.NAME`.
-To change `backup`, `notify` or `hooks`, edit the inventory and run `bootstrap` again.
+To change `backup`, `publish`, `notify` or `hooks`, edit the inventory and run `bootstrap` again.
 
 `bootstrap` warns if the inventory names another value than the cluster has. It changes a running cluster's setting
 only if an upgrade has brought a safer default. Its plan shows that change, which it makes only in a healthy cluster.
@@ -131,7 +131,7 @@ It keeps:
 ## Settings of MySQL
 
 `bootstrap` writes them to the file `zz-raftctl.cnf`, beside your own option files. Do not edit it. mysqld reads it
-last, so it overrides yours. But `server_id` stays if it is unique, and the logs keep their names.
+last, so it overrides yours. But `server_id` stays if it is unique, and the logs [keep their names](../operate/operations.md#move-the-binary-or-relay-logs).
 
 These are only defaults: {defaults}.
 To choose your own value, set it in your option file and run `raftctl bootstrap`, or use `SET PERSIST`.

@@ -14,7 +14,7 @@ from raftctl.bootstrap.checks.reachability import check_reachability
 from raftctl.bootstrap.checks.service import check_apparmor
 from raftctl.bootstrap.checks.startup import Startup, startup_error
 from raftctl.bootstrap.checks.vip_checks import Situation, check_vip, rebound
-from raftctl.bootstrap.install.mysqld_options import is_own
+from raftctl.bootstrap.install.mysqld_options import ignored_log_names, is_own
 from raftctl.bootstrap.primary import FirstPrimary, choose_primary, read_sources_last
 from raftctl.bootstrap.seed import find_empty_errant, without_row_changes
 from raftctl.bootstrap.server_plan import RESTARTS, Server, ServerPlan, plan_server, server_ids
@@ -82,6 +82,7 @@ def plan_servers(
             findings.append(failure(name, "settings", str(error), error.hint))
         else:
             findings += _findings(plans[name], is_primary=name == primary, is_needed=is_needed, is_member=is_member)
+            findings += _check_log_names(server)
             findings += check_apparmor(name, found.service, plans[name].option_file)
             findings += _check_neighbours(plans[name], found.neighbours, is_member=is_member)
     return plans, findings
@@ -103,6 +104,11 @@ def _is_needed(
     else:
         is_needed = server.state.acknowledges and source is not None and source.semi_sync_clients <= _acks(source)
     return is_needed and _acks(source) > 0
+
+
+def _check_log_names(server: Server) -> list[Finding]:
+    ignored = ignored_log_names(server.startup.options(server.version), server.state.variables["datadir"])
+    return [warning(server.host.name, "log-names", what, fix) for what, fix in ignored]
 
 
 def _check_neighbours(plan: ServerPlan, neighbours: Mapping[str, Startup], *, is_member: bool) -> Iterator[Finding]:

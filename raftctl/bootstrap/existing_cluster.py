@@ -1,7 +1,8 @@
 """Compare the inventory with a cluster that already runs.
 
 Bootstrap never changes the settings or members of a running cluster. If the inventory has other settings, bootstrap
-reports them. If it has other members, bootstrap refuses: controllers with different lists could form two majorities."""
+names the command that applies them. If it has other members, bootstrap refuses: controllers with different lists could
+form two majorities."""
 
 from __future__ import annotations
 
@@ -10,15 +11,18 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
+from raftctl.bootstrap.checks.finding import Finding, warning
 from raftctl.bootstrap.checks.host_facts import HostFacts
 from raftctl.bootstrap.credentials.files import is_replacing_passwords
 from raftctl.bootstrap.on_host import run_on_host
 from raftctl.client.api import ApiClient
 from raftctl.client.waiting import CALL_SECONDS, FIRST_CALL_SECONDS
 from raftctl.cluster.codec import from_json
+from raftctl.cluster.settings.timers import asked_for
 from raftctl.cluster.state import CLUSTER_VERSION, ClusterState, Member, Phase
 from raftctl.cluster.versions import Versioned, require_known
 from raftctl.errors import HostError, NoQuorumError, RefusedError, of_member
+from raftctl.inventory.differences import differing_settings, other_differences
 from raftctl.inventory.model import ClusterInventory, InventoryHost, mysql_ports
 from raftctl.member_files.config import Secrets, dump_secrets
 from raftctl.reports.facts import MemberFacts
@@ -224,13 +228,7 @@ def _identity(member: Member) -> dict[str, str]:
     return {"role": member.role, "raftctl_vote": str(member.vote).lower(), **addresses}
 
 
-def ineffective_settings(cluster: ClusterInventory, state: ClusterState) -> list[str]:
-    """Return a line for each value that the inventory names, and that differs from the running cluster's."""
-    running = msgspec.structs.asdict(state.settings)
-    listed = msgspec.structs.asdict(cluster.applied_to(state.settings))
-    values = [(name, running[name], value) for name, value in listed.items()]
-    for host in cluster.hosts:
-        member = state.members[host.name]
-        values += [(f"{host.name}'s zone", member.zone, host.zone)] if host.zone else []
-        values += [(f"{host.name}'s priority", member.priority, host.priority)] if host.names_priority else []
-    return [f"{name} stays {old!r}: {new!r} in the inventory has no effect" for name, old, new in values if new != old]
+def unapplied_settings(cluster: ClusterInventory, state: ClusterState) -> list[Finding]:
+    """Return a warning for each value that the inventory names, and that differs from the running cluster's."""
+    found = [(one, "run `raftctl config apply`") for one in differing_settings(cluster, asked_for(state))]
+    return [warning(cluster.name, "settings", str(one), fix) for one, fix in found + other_differences(cluster, state)]

@@ -32,12 +32,12 @@ from raftctl.bootstrap.existing_cluster import (
     check_members,
     check_passwords,
     configured_members,
-    ineffective_settings,
     is_formed,
     logs_old_version,
     newest_state,
     refuse_later_cluster,
     reports_old_version,
+    unapplied_settings,
     with_uids,
 )
 from raftctl.bootstrap.migrating import Migrations, Replacement
@@ -525,10 +525,7 @@ class _Bootstrap:
         check_configured(self._cluster, facts, state)
         if state is not None:
             self._settings = state.settings
-            self._report.warnings += [
-                warning(self._cluster.name, "settings", line, "change it: see `raftctl config set --help`")
-                for line in ineffective_settings(self._cluster, state)
-            ]
+            self._report.warnings += unapplied_settings(self._cluster, state)
         return state
 
     def _ask_controllers(

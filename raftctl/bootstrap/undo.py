@@ -22,6 +22,7 @@ from raftctl.client.mysql_login import log_in
 from raftctl.client.waiting import on_all
 from raftctl.cluster.names import ADMIN_USER
 from raftctl.controller.flusher.protocol import FlusherFiles
+from raftctl.controller.mysqld.variable_keeper import VariableKeeper
 from raftctl.errors import RaftctlError, UsageError
 from raftctl.formats import from_stored, to_stored
 from raftctl.hosts.local import LocalHost
@@ -271,13 +272,14 @@ def give_up_flusher(config_path: Path) -> None:
         orders.unlink()
 
 
-def restore_settings(config_path: Path, *, is_primary: bool) -> None:
+def restore_settings(config_path: Path, *, is_primary: bool) -> list[str]:
     """Restore the DBA's values on this host, whose controller has stopped. Raises RaftctlError.
 
-    The option file keeps what replication needs, and keeps a replica read-only. Can be repeated."""
+    The option file keeps what replication needs, and keeps a replica read-only. Can be repeated.
+    Returns why mysqld has not taken an earlier value back; it gets that one at its next start."""
     config, machine = load(config_path), LocalHost("this host", python=sys.executable)
     if config.mysql is None:
-        return
+        return []
     path = HostLayout(str(config_path.parent)).earlier_values
     earlier = EarlierValues(variables={}, persisted={}, of_primary={})
     if (stored := machine.read_file(path)) is not None:
@@ -287,6 +289,8 @@ def restore_settings(config_path: Path, *, is_primary: bool) -> None:
             raise UsageError(f"{path} is damaged", causes=[error], hint="delete it to uninstall without it") from None
     give_up_flusher(config_path)  # first: the DBA may have had a lower `sync_relay_log`
     with _log_in(config, config.mysql.socket) as conn:
+        # First those of `config set`: their earlier values may be bootstrap's.
+        refused = VariableKeeper(Path(config.directory)).converge(conn, {}, 0, may_try=True).differing
         variables = existing_setup.read_state(conn).variables
         wanted = earlier.variables | (earlier.of_primary if is_primary else {})
         waits = is_primary and earlier.of_primary.get(_ENABLED) == "ON"
@@ -310,3 +314,4 @@ def restore_settings(config_path: Path, *, is_primary: bool) -> None:
             if (text := without_include(startup.files.get(place, b""), own)) != startup.files.get(place, b""):
                 replace_file(machine, place, text)
         replace_file(machine, own, None)
+    return list(refused.values())

@@ -22,10 +22,13 @@ lazy from raftctl.client.at_once import Outcome
 
 
 class Plan(NamedTuple):
-    """One cluster's steps; none if there is nothing to do."""
+    """One cluster's steps; none if there is nothing to do.
+
+    `if_idle`: replaces `Change.carry_out` if there are no steps. A new plan might have some that nobody has seen."""
 
     steps: Sequence[str]
     warnings: Sequence[str] = ()
+    if_idle: Callable[[], object] | None = None
 
 
 @dataclasses.dataclass(frozen=True)
@@ -33,13 +36,21 @@ class Change:
     """A command's work on one cluster. Both functions raise RaftctlError.
 
     `plan` prints nothing, because it runs beside the others. `carry_out` prints the result, as for a single cluster.
-    `question`: for the confirmation; None if there is none. `plan_seconds`: None if the plan only asks controllers."""
+    `question`: for the confirmation; None if there is none. `plan_seconds`: None if the plan only asks controllers.
+    `skips_unplanned`: `stops_at_failure` does not count a cluster that cannot be planned, such as one at a dead site.
+    `way_on`: the advice for the clusters that are not done, if the same command would repeat the work on the others."""
 
     plan: Callable[[Options], Plan]
     carry_out: Callable[[Options], object]
     question: str | None = None
     stops_at_failure: bool = False
     plan_seconds: float | None = None
+    skips_unplanned: bool = False
+    way_on: Callable[[Sequence[str]], str] = lambda _names: "run the same command again"
+
+    def stops_at(self, plan: Outcome[Plan]) -> bool:
+        """Whether a failure of the cluster with this plan ends the command."""
+        return self.stops_at_failure and not (self.skips_unplanned and plan.error)
 
 
 class State(enum.StrEnum):
@@ -68,7 +79,7 @@ def change_in_turn(each: Sequence[Options], change: Change, *, dry_run: bool, ye
 def _lines(one: Options, plan: Outcome[Plan], change: Change) -> list[str]:
     """Return the cluster's lines of the plan, and print its warnings."""
     if plan.answer is None:
-        what = "the command stops here" if change.stops_at_failure else "left out"
+        what = "the command stops here" if change.stops_at(plan) else "left out"
         return [f"{one.cluster}: {what}: {plan.error.what if plan.error else ''}"]
     with advising(one):
         for text in plan.answer.warnings:
@@ -82,28 +93,32 @@ def _carry_out(each: Sequence[Options], plans: Sequence[Outcome[Plan]], change: 
     for number, (one, plan, result) in enumerate(zip(each, plans, results, strict=True), start=1):
         render.line(f"[{number}/{len(each)}] {one.cluster}", "bold", file=sys.stderr)
         with render.taken_documents() as fields:
-            error = plan.error or _error_of(one, change)
+            error = plan.error or _error_of(one, plan.answer, change)
         result |= {**fields, "state": State.FAILED if error else State.DONE, "error": str(error) if error else None}
         if error:
             say_failure(one, error)
             failures[str(one.cluster)] = error
-            if change.stops_at_failure:
+            if change.stops_at(plan):
                 break
     if each[0].output is not Output.TABLE:
         render.emit(results, each[0].output)
     if failures:
         states = {state: [str(one["cluster"]) for one in results if one["state"] is state] for state in State}
-        hint = "fix that, and run the same command again"
+        hint = f"fix that, and {change.way_on([*failures, *states[State.NOT_TRIED]])}"
         end = failure_of(failures, len(each), hint=hint, has_changed=bool(states[State.DONE]))
         if states[State.NOT_TRIED]:
             end.add_note(f"not tried: {', '.join(states[State.NOT_TRIED])}")
         raise end
 
 
-def _error_of(one: Options, change: Change) -> RaftctlError | None:
+def _error_of(one: Options, plan: Plan | None, change: Change) -> RaftctlError | None:
     try:
-        with advising(one), telling_mishaps_of(one):
-            change.carry_out(one)
+        with advising(one):
+            if plan and plan.if_idle and not plan.steps:
+                plan.if_idle()
+            else:
+                with telling_mishaps_of(one):
+                    change.carry_out(one)
     except RaftctlError as error:
         return error
     return None

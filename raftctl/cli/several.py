@@ -6,6 +6,7 @@ import contextlib
 import dataclasses
 import sys
 from collections.abc import Callable, Iterator, Sequence
+from typing import Any
 
 from raftctl.cli.options import Options
 from raftctl.cli.views import advised, render
@@ -35,10 +36,24 @@ def asking(count: int, *, in_logs: bool) -> Iterator[Callable[[int], None]]:
         yield lambda done: progress(f"waiting: {what}: {count - done} to go")
 
 
-def ask_each[T](each: Sequence[Options], ask: Callable[[Options], T], seconds: float) -> list[Outcome[T]]:
+def ask_each[T](
+    each: Sequence[Options], ask: Callable[[Options], T], seconds: float, *, at_most: int | None = None
+) -> list[Outcome[T]]:
     """Ask all clusters at once, with a sign of life."""
     with asking(len(each), in_logs=True) as on_answer:
-        return ask_at_once(each, ask, seconds, on_answer=on_answer)
+        return ask_at_once(each, ask, seconds, on_answer=on_answer, at_most=at_most)
+
+
+def emit_each[T](
+    each: Sequence[Options], outcomes: Sequence[Outcome[T]], value_of: Callable[[T], dict[str, Any]]
+) -> None:
+    """Write a list with each cluster's usual document, and the fields `cluster` and `error`."""
+    documents = [
+        {"cluster": one.cluster, "error": str(found.error) if found.error else None}
+        | ({} if found.answer is None else value_of(found.answer))
+        for one, found in zip(each, outcomes, strict=True)
+    ]
+    render.emit(documents, each[0].output)
 
 
 def advising(one: Options) -> contextlib.AbstractContextManager[None]:

@@ -74,17 +74,24 @@ _PLACES: Final = _Places()
 
 
 def ask_at_once[C, T](
-    clusters: Sequence[C], ask: Callable[[C], T], seconds: float, *, on_answer: Callable[[int], object] = int
+    clusters: Sequence[C],
+    ask: Callable[[C], T],
+    seconds: float,
+    *,
+    on_answer: Callable[[int], object] = int,
+    at_most: int | None = None,
 ) -> list[Outcome[T]]:
     """Call `ask` for all clusters, and return the outcomes in the same order, within `seconds`.
 
     If those are a `Patience`, they last longer while clusters are yet to be asked, or answers keep coming. So a slow
-    machine does not take working clusters for silent ones. `on_answer` gets the number of those that are done."""
+    machine does not take working clusters for silent ones. `on_answer` gets the number of those that are done.
+    `at_most`: how many calls may run at a time, if each starts a program whose work this process cannot see."""
     _allow_open_files()
     deadline, done, ended = Deadline(seconds), list[C](), threading.Event()
+    running = threading.Semaphore(at_most or len(clusters))
 
     def ask_one(cluster: C) -> Outcome[T] | str:
-        with _PLACES.taken():
+        with running, _PLACES.taken():
             if ended.is_set():
                 return "not asked"
             deadline.renew(ago=_LATE_START_SECONDS)

@@ -7,6 +7,8 @@ from concurrent.futures import Future
 from functools import cache, partial
 from typing import Final, cast
 
+from msgspec.structs import replace
+
 from raftctl.client.api import NoCertificatesError
 from raftctl.client.at_once import Outcome, TooLateError, ask_at_once
 from raftctl.client.cluster import SSH_SECONDS, Cluster, open_if_possible, unasked_status
@@ -14,6 +16,7 @@ from raftctl.client.credential import CredentialError
 from raftctl.client.lookup import known_clusters
 from raftctl.client.selection import Selection, Via
 from raftctl.errors import UsageError
+from raftctl.inventory.differences import differing_settings
 from raftctl.inventory.model import ClusterInventory, FaultyCluster
 from raftctl.status.model import ClusterStatus, Health
 from raftctl.waiting import Patience, in_background
@@ -68,6 +71,13 @@ def overview_of(
     return [line.status(outcome) for line, outcome in zip(lines, outcomes, strict=True)]
 
 
+def _compared(inventory: ClusterInventory, now: ClusterStatus) -> ClusterStatus:
+    """Name the settings that differ from the inventory. Without a quorum, a member may tell outdated ones."""
+    if now.settings is None or not now.quorum.ok:
+        return now
+    return replace(now, inventory_differs=tuple(one.name for one in differing_settings(inventory, now.settings)))
+
+
 class Statuses:
     """Fetches the status of the selected clusters. Raises UsageError.
 
@@ -84,8 +94,9 @@ class Statuses:
     def ask(self, on_answer: Callable[[int], object] = int) -> list[ClusterStatus]:
         """Return the statuses, worst first."""
         if self._only is not None:
-            return [self._only.status(self._options.timeout) if isinstance(self._only, Cluster) else self._only]
-        found = overview_of(self._lines, self._options, on_answer)
+            now = self._only.status(self._options.timeout) if isinstance(self._only, Cluster) else self._only
+            return [_compared(self.clusters[0], now)]
+        found = list(map(_compared, self.clusters, overview_of(self._lines, self._options, on_answer), strict=True))
         return sorted(found, key=lambda now: (-list(Health).index(now.health), -len(now.issues)))
 
     def rejections(self, found: Sequence[ClusterStatus]) -> dict[str, UsageError]:

@@ -67,23 +67,43 @@ def require_proof(
             failing.restart(FAILING_SECONDS)
         if failing.has_passed:
             break
-    raise RefusedError(
-        f"{name} could not take its part in a failover now",
-        reason=NOT_PROVEN,
-        causes=[doubt.text for doubt in found],
-        hint=f"remove the cause; see `raftctl status` and `raftctl logs {name}`",
+    raise _not_proven(name, [doubt.text for doubt in found])
+
+
+def _not_proven(name: str, causes: list[str]) -> RefusedError:
+    hint = f"remove the cause; see `raftctl status` and `raftctl logs {name}`"
+    return RefusedError(
+        f"{name} could not take its part in a failover now", reason=NOT_PROVEN, causes=causes, hint=hint
     )
 
 
-def rehearse_now(api: ApiClient, members: Mapping[str, Member], name: str, progress: Callable[[str], None]) -> bool:
-    """Like `require_proof`, for a change that has just ended. Return False if the member's role needs no proof."""
-    changed_at, state = time.monotonic(), api.fetch(members, "/v1/member", CALL_SECONDS, MemberFacts).state
-    if name not in state.members:
-        raise UsageError(f"{name} is not a member of {state.cluster}", hint="see `raftctl member list`")
-    if name not in state.data_members:
-        return False
-    if name not in state.sync_set or name in state.locked:
-        text = f"{name} could not take over, because it is not in the sync set"
-        raise RefusedError(text, reason=NOT_PROVEN, hint="see `raftctl status`")
-    require_proof(api, state, name, changed_at=changed_at, progress=progress)
-    return True
+def rehearse_now(
+    api: ApiClient, members: Mapping[str, Member], name: str, progress: Callable[[str], None], deadline: Deadline
+) -> bool:
+    """Like `require_proof`, for work outside raftctl. Return False if the member's role needs no proof.
+
+    The member's host may still be booting, so no failure is final before the `deadline`."""
+    changed_at = time.monotonic()
+    progress(f"rehearsing a failover to {name}")
+    for _ in deadline.tries(_POLL_SECONDS):
+        seconds, answers = (
+            time.monotonic() - changed_at,
+            api.fetch_all(members, "/v1/member", CALL_SECONDS, MemberFacts),
+        )
+        states = (one.state for one in answers.values() if not isinstance(one, str))
+        state = max(states, key=lambda one: (one.incarnation, one.version), default=None)
+        if state is None or not state.members:
+            causes = ["no controller tells the cluster's state"]
+        elif name not in state.members:
+            raise UsageError(f"{name} is not a member of {state.cluster}", hint="see `raftctl member list`")
+        elif name not in state.data_members:
+            return False
+        elif name not in state.sync_set or name in state.locked:
+            causes = [f"{name} is not in the sync set"]
+        else:
+            told = dict.fromkeys(state.members, "it was not asked") | answers
+            causes = [doubt.text for doubt in doubts(state, told, name, seconds)]
+        if not causes:
+            return True
+        progress(f"waiting: {causes[0]}")
+    raise _not_proven(name, causes)

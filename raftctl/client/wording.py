@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
 from raftctl.cluster.rules.maintenance import NO_END
@@ -14,6 +15,7 @@ from raftctl.status.model import BackupRow, ClusterStatus, ComparisonRow, IssueC
 UNREACHABLE: Final = "unreachable"
 NOT_ASKED: Final = "not asked"
 STOPPED: Final = "not replicating"
+_NAMES_SHOWN: Final = 3
 
 
 def count(number: int, noun: str) -> str:
@@ -211,6 +213,12 @@ def pending_restarts(status: ClusterStatus) -> list[str]:
             settings = ", ".join(row.mysql.restart_pending)
             lines.append(f"{row.name}: restart pending for {settings}. Run `raftctl restart {row.name}` {when}")
     return lines
+
+
+def unapplied(names: Sequence[str]) -> list[str]:
+    """Return a line if these settings differ from the inventory. That is no issue: it may be meant, in an emergency."""
+    listed = ", ".join(names) if len(names) <= _NAMES_SHOWN else count(len(names), "setting")
+    return [f"the inventory differs in {listed}: see `raftctl config apply --dry-run`"] if names else []
 
 
 def kept_data(status: ClusterStatus) -> list[str]:

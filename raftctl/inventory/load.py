@@ -52,7 +52,7 @@ from raftctl.inventory.model import (
     InventoryHost,
     SSHAccess,
 )
-from raftctl.inventory.mysqld_settings import changed_variables, hint_for_variable, mysqld_settings
+from raftctl.inventory.mysqld_settings import changed_variables, hint_for_variable, mysqld_settings, unset_variables
 from raftctl.inventory.notify_settings import masked, notify_settings
 from raftctl.inventory.publish_settings import publish_settings, written_publish
 from raftctl.inventory.sources import read_inventory
@@ -250,15 +250,13 @@ def _values(host: str, tree: GroupTree, path: Path) -> dict[str, Any]:
     return values | {"inventory_dir": os.path.abspath(path if presence.is_dir(path) else path.parent)}  # noqa: PTH100
 
 
-def changed_settings(path: Path, cluster: str, running: Settings, changes: Mapping[str, Any]) -> Settings:
+def changed_settings(cluster: ClusterInventory, running: Settings, changes: Mapping[str, Any]) -> Settings:
     """Apply `changes` to the `running` settings. Raises UsageError if the result is invalid.
 
-    `changes` uses the names of the inventory (`failover.cooldown: 30s`). `path` is the inventory file.
+    `changes` uses the names of the inventory (`failover.cooldown: 30s`).
     A heartbeat interval that has its default value follows the election timeout."""
-    tree = read_inventory(path)
-    where = (cluster, "raftctl")
-    section = dict(_section(cluster, tree, path) or {})
-    engine = _cluster(cluster, tree, path, Fields(section, where)).engine
+    path, engine, where = cluster.path, cluster.engine, (cluster.name, "raftctl")
+    section: dict[str, Any] = {}
     known = changeable(engine)
     values: dict[str, Any] = {**as_written(running, engine)}
     if math.isclose(running.heartbeat_interval, default_heartbeat(running.election_timeout), rel_tol=1e-5):
@@ -283,9 +281,10 @@ def changed_settings(path: Path, cluster: str, running: Settings, changes: Mappi
         if value == "":
             fault((*where, *name.split(".")), "has no value")
         _put(section, name, value, where)
-    checked = _cluster(cluster, tree, path, Fields(section, where))
-    relations.check({cluster: checked})
-    after = msgspec.structs.replace(running, **{field: getattr(checked.settings, field) for field in known.values()})
+    top = Fields(section, where)
+    checked, _ = _settings(top, top.section("raft"), top.section("failover"), engine)
+    relations.check({cluster.name: msgspec.structs.replace(cluster, settings=checked)})
+    after = msgspec.structs.replace(running, **{field: getattr(checked, field) for field in known.values()})
     if [*map(format_duration, times_of(after))] == [*map(format_duration, times_of(running))]:
         return with_times(after, *times_of(running))  # writing and reading a time may change its last digit
     if math.isclose(after.heartbeat_interval, usual := default_heartbeat(after.election_timeout)):
@@ -384,6 +383,7 @@ def _cluster(name: str, tree: GroupTree, path: Path, top: Fields) -> ClusterInve
         engine=engine,
         settings=settings,
         named_settings=named,
+        unset_variables=unset_variables(top),
         log_batch_size=raft.integer("log_batch_size", 100, low=1, high=10_000),
         monitoring=monitoring.boolean("enabled", True),
         admin=admin,

@@ -170,6 +170,7 @@ class ClusterInventory(msgspec.Struct, frozen=True, kw_only=True):
     engine: Engine
     settings: Settings  # initial settings for a new cluster; a running cluster keeps its settings in the Raft log
     named_settings: dict[str, Any] = {}  # only the values that the inventory names, by field of `Settings`; no `mysqld`
+    unset_variables: tuple[str, ...] = ()  # those under `mysqld` with the value `unset`
     log_batch_size: int
     monitoring: bool
     admin: AdminLogin
@@ -202,7 +203,8 @@ class ClusterInventory(msgspec.Struct, frozen=True, kw_only=True):
 
     def applied_to(self, running: Settings) -> Settings:
         """Return the `running` settings with the values that the inventory names."""
-        named = dict(self.named_settings, mysqld=running.mysqld | self.settings.mysqld)
+        kept = {name: value for name, value in running.mysqld.items() if name not in self.unset_variables}
+        named = dict(self.named_settings, mysqld=kept | self.settings.mysqld)
         return msgspec.structs.replace(running, **named)
 
     def host(self, name: str) -> InventoryHost:

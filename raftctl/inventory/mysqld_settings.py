@@ -20,6 +20,12 @@ def mysqld_settings(top: Fields) -> dict[str, str]:
     return changed_variables({}, written, where)
 
 
+def unset_variables(top: Fields) -> tuple[str, ...]:
+    """Return the variables that a running cluster is to give up."""
+    written = mapping(top.unchecked("mysqld"), top.path("mysqld"))
+    return tuple(canonical(key) for key, value in written.items() if value == UNSET)
+
+
 def changed_variables(running: Mapping[str, str], changes: Mapping[str, Any], where: tuple[str, ...]) -> dict[str, str]:
     """Return `running` after `changes`, in which None or `unset` removes a variable. Raises UsageError."""
     after, named = dict(running), set()

@@ -13,10 +13,11 @@ from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Final
 
+from raftctl.cluster.names import ADMIN_USER
 from raftctl.cluster.settings.variables import canonical, is_name, is_secret, whole_number, why_refused
 from raftctl.errors import MySQLError
 from raftctl.mysql.binlog.statements import Statement
-from raftctl.mysql.connection.client import Connection
+from raftctl.mysql.connection.client import Connection, Row
 from raftctl.mysql.connection.variables import pairs
 from raftctl.reports.variables import Variable
 
@@ -38,7 +39,7 @@ _FLAG_SETS: Final = ("optimizer_switch", "optimizer_trace", "optimizer_trace_fea
 _SWITCH: Final = {"1": "ON", "true": "ON", "on": "ON", "0": "OFF", "false": "OFF", "off": "OFF"}
 _READ_ONLY: Final = 1238  # ER_INCORRECT_GLOBAL_LOCAL_VAR
 _NEVER_RUNS: Final = (1064, 1115, 1193, 1273)  # wrong syntax; an unknown character set, variable or collation
-_SOURCES: Final = {"COMPILED": "default", "DYNAMIC": "SET GLOBAL", "COMMAND_LINE": "command line"}
+_SOURCES: Final = {"COMPILED": "default", "COMMAND_LINE": "command line"}
 # MySQL checks all assignments of a SET before it makes the first. So with this one at its end, a SET only checks.
 _STOP: Final = "SESSION completion_type = 'raftctl only checks'"
 
@@ -57,13 +58,27 @@ def persisted(conn: Connection) -> dict[str, str]:
 
 def with_sources(conn: Connection) -> dict[str, Variable]:
     """Return all global variables but secrets and old spellings."""
-    source = "IF(VARIABLE_PATH = '' OR VARIABLE_SOURCE = 'DYNAMIC', VARIABLE_SOURCE, VARIABLE_PATH)"
-    sources = pairs(conn, f"SELECT VARIABLE_NAME, {source} FROM performance_schema.variables_info")  # noqa: S608
-    sources = {name: _SOURCES.get(source, source) for name, source in sources.items()}
-    values = running(conn)
+    rows = conn.query(
+        "SELECT VARIABLE_NAME AS name, VARIABLE_SOURCE AS source, VARIABLE_PATH AS path, SET_USER AS user"
+        " FROM performance_schema.variables_info"
+    )
+    values = {name: value for name, value in running(conn).items() if name == canonical(name) and not is_secret(name)}
+    sources = {row["name"]: _source(conn, row) for row in rows if row["name"] in values}
     sources |= {name: "SET PERSIST" for name, value in persisted(conn).items() if values.get(name) == value}
-    names = (name for name in values if name == canonical(name) and not is_secret(name))
-    return {name: Variable(values[name], sources.get(name, "")) for name in names}
+    return {name: Variable(value, sources.get(name, "")) for name, value in values.items()}
+
+
+def _source(conn: Connection, info: Row) -> str:
+    """MySQL also records a SET SESSION as DYNAMIC, and then no longer knows where the global value came from."""
+    if info["source"] != "DYNAMIC":
+        return str(info["path"] or _SOURCES.get(info["source"], info["source"]))
+    try:
+        conn.execute(f"DO @@SESSION.{_quoted(info['name'])}")
+    except MySQLError as error:
+        if error.code != _READ_ONLY:  # here it means that the variable is only global
+            raise
+        return "raftctl" if info["user"] == ADMIN_USER else "SET GLOBAL"
+    return "not recorded"
 
 
 def snapshot(conn: Connection, name: str) -> dict[str, Value]:

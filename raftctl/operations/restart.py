@@ -14,7 +14,8 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Final
 
-from raftctl.bootstrap.checks.startup import installed_version, moved_socket, read_startup, startup_error
+from raftctl.bootstrap.checks.startup import Startup, installed_version, moved_socket, read_startup, startup_error
+from raftctl.bootstrap.install.mysqld_options import ignored_log_names
 from raftctl.bootstrap.server_change import while_restarting
 from raftctl.client import stand_ins
 from raftctl.client.api import CallError
@@ -418,9 +419,14 @@ class Mysqld:
                 reason="invalid-options",
                 hint=f"set `socket = {variables['socket']}` there again",
             )
-        if startup and startup.is_replaced:
-            return f"mysqld's program on {name} has changed since its start, so the restart may upgrade the server"
-        return None
+        return ". ".join(self._cautions(startup, variables) if startup else ()) or None
+
+    def _cautions(self, startup: Startup, variables: Mapping[str, str]) -> Iterator[str]:
+        name, options = self._host.name, startup.options(ServerVersion.parse(variables["version"]))
+        if startup.is_replaced:
+            yield f"mysqld's program on {name} has changed since its start, so the restart may upgrade the server"
+        for what, fix in ignored_log_names(options, variables["datadir"]):
+            yield f"on {name}, {what} ({fix})"
 
     def installed(self) -> ServerVersion | None:
         """Return the version with which the running mysqld would start again, None if it cannot be found."""

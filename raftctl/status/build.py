@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping
 import msgspec
 
 from raftctl.cluster.rules.maintenance import NO_END, utc
+from raftctl.cluster.settings.timers import asked_for
 from raftctl.cluster.settings.zones import by_zone
 from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole
 from raftctl.reports.facts import FaultTolerance, MemberFacts, MemberReport, MySQLFacts, MySQLState, ZoneTolerance
@@ -118,6 +119,7 @@ def build_status(
         recent_failover=evidence.newest.recent_failover if evidence.newest else None,
         witness_log=witness_log,
         comparison=comparison_row(evidence),
+        settings=asked_for(state) if state else None,
     )
     leader = evidence.facts.get(evidence.leader or "")
     return with_next_steps(status, leader.refused if leader else {})

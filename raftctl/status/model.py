@@ -9,6 +9,7 @@ import enum
 
 import msgspec
 
+from raftctl.cluster.state import Settings
 from raftctl.reports.facts import Kept, RecentFailover, Wait, ZoneTolerance
 from raftctl.reports.observation import reader_text
 from raftctl.status.catalogue import IssueCode as IssueCode  # noqa: PLC0414 (part of this format)
@@ -357,7 +358,8 @@ class ClusterStatus(msgspec.Struct, frozen=True):
     `failover_forecast_seconds`: how long writes would stop if the primary's host were lost now.
     `group_mode`: single-primary or multi-primary; None with semi-sync.
     `recent_failover`: the last one, for an hour.
-    `refused`: the commands that would be advised, but that the leader would refuse now, with its reasons."""
+    `refused`: the commands that would be advised, but that the leader would refuse now, with its reasons.
+    `inventory_differs`: the settings that `config apply` would change. Only the command `status` knows them."""
 
     cluster: str
     engine: str | None
@@ -390,6 +392,8 @@ class ClusterStatus(msgspec.Struct, frozen=True):
     refused: dict[str, str] = {}
     witness_log: WitnessLogRow | None = None  # None if no witness may stand in
     comparison: ComparisonRow | None = None  # None without a replica
+    settings: Settings | None = None  # as `POST /v1/settings` takes them
+    inventory_differs: tuple[str, ...] = ()
 
     @property
     def acknowledging_witness(self) -> str:

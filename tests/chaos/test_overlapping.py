@@ -47,7 +47,7 @@ def test_a_restart_stops_at_the_first_member_that_has_moved_to_another_port(offi
     with office.option("port"):
         stopped = office.run("restart --yes")
         troubled = {one.member for one in stage.status().issues if one.code is not IssueCode.SINGLE_POINT_OF_FAILURE}
-    assert office.run(f"member rehearse {first}").code == 1
+    assert office.run(f"member rehearse {first} --timeout 20s").code == 1
     assert (stopped.code, troubled - {None}) == (1, {first}), stopped
     assert "-> 3307" in stopped.errors
     continued = office.run(f"{stopped.continuation} --yes")

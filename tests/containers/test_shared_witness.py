@@ -191,9 +191,10 @@ def test_two_pairs_and_one_witness(hosts: ContainerHosts, tmp_path: Path) -> Non
     before = on_the_witness(hosts, "billing")
     orders.play("uninstall.yml", uninstall_confirm="orders")
     assert (on_the_witness(hosts, "billing"), hosts.sh(WITNESS, "ls /opt").split()) == (before, ["raftctl-billing"])
+    assert json.loads(hosts.sh(WITNESS, "raftctl status -o json"))["cluster"] == "billing"
     assert json.loads(billing.raftctl("bootstrap", "--yes", "-o", "json"))["changed"] == []
     billing.play("uninstall.yml", cluster="billing", uninstall_confirm="billing")
-    assert hosts.sh(WITNESS, "find /opt /usr/local/lib/systemd/system /var/lib -name 'raftctl*'").split() == []
+    assert hosts.sh(WITNESS, "find /opt /usr/bin /usr/local/lib/systemd/system /var/lib -name 'raftctl*'").split() == []
 
 
 def test_a_second_instance_that_reads_the_same_option_files(hosts: ContainerHosts) -> None:

@@ -9,6 +9,7 @@ import shutil
 from collections.abc import Iterator
 
 import pytest
+import yaml
 
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection.client import Endpoint, connect
@@ -83,6 +84,21 @@ def test_settings(journey: Journey, monkeypatch) -> None:
         journey.run("config undo --yes")
         assert (cooldown(), slow_after()) == ("2s", {"2.0"})
         assert journey.run("config diff")["variables"] == []
+
+
+@stage("config apply")
+def test_inventory(journey: Journey) -> None:
+    file = journey.cluster.sandbox.inventory
+    inventory = yaml.safe_load(file.read_text())
+    (cluster,) = inventory["all"]["children"].values()
+    cluster["vars"]["raftctl"] |= {"mysqld": {"max_connect_errors": 555}, "switchover": {"grace": "4s"}}
+    file.write_text(yaml.safe_dump(inventory, sort_keys=False))
+    with journey.undisturbed():
+        assert {"mysqld.max_connect_errors", "switchover.grace"} <= set(journey.run("status")["inventory_differs"])
+        assert journey.run("config apply --yes")["settings"]["switchover.grace"] == "4s"
+        assert {journey.sql(member, "SELECT @@GLOBAL.max_connect_errors") for member in journey.roles()} == {"555"}
+        assert journey.run("status")["inventory_differs"] == []
+        assert not journey.run("config apply")["changed"]
 
 
 @stage("switchover")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from raftctl.bootstrap.existing_cluster import ineffective_settings
+from raftctl.bootstrap.existing_cluster import unapplied_settings
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
 from raftctl.cluster.codec import to_json
@@ -63,17 +63,17 @@ def test_a_running_cluster_keeps_its_value(inventory, running, durability):
         inventory(f"durability: {durability}"),
         Settings(durability=durability, acknowledge_from=running),
     )
-    assert ineffective_settings(cluster, ClusterState(settings=settings, members=cluster.members())) == []
+    assert unapplied_settings(cluster, ClusterState(settings=settings, members=cluster.members())) == []
     for change in ({"failover.cooldown": "5s"}, {"durability": "all"}, {"durability": "async"}):
-        assert changed_settings(cluster.path, "orders", settings, change).acknowledge_from == running
+        assert changed_settings(cluster, settings, change).acknowledge_from == running
 
 
 def test_a_value_that_the_inventory_names_is_compared(inventory):
     cluster = inventory("acknowledge_from: memory")
-    (line,) = ineffective_settings(
+    (line,) = unapplied_settings(
         cluster, ClusterState(settings=Settings(acknowledge_from="disk"), members=cluster.members())
     )
-    assert line.startswith("acknowledge_from stays 'disk'")
+    assert (line.what.startswith("acknowledge_from is disk"), line.fix) == (True, "run `raftctl config apply`")
 
 
 def test_a_change_to_memory_outlasts_a_restart_and_can_be_taken_back():

@@ -54,13 +54,13 @@ def test_what_raftctl_enforces_is_refused() -> None:
     assert {name for name in names if not why_refused(canonical(name), "0")} == only_options
 
 
-def test_a_change_touches_only_the_named_variables(tmp_path: Path) -> None:
-    (path := tmp_path / "inventory.yaml").write_bytes(inventory("{mysqld: {listed: 1}}"))
+def test_a_change_touches_only_the_named_variables() -> None:
+    cluster = parse_inventory(inventory("{mysqld: {listed: 1}}")).cluster()
     running = some_settings(mysqld={"kept": "1", "a_b": "2"})
     asked = parse_settings(["mysqld.a-b=unset", "mysqld.empty=", "mysqld.quoted='+10:00'"])
-    assert changed_settings(path, "orders", running, asked).mysqld == {"kept": "1", "empty": "", "quoted": "+10:00"}
+    assert changed_settings(cluster, running, asked).mysqld == {"kept": "1", "empty": "", "quoted": "+10:00"}
     with pytest.raises(UsageError) as refusal:
-        changed_settings(path, "orders", running, {"mysql.max_connections": 500})
+        changed_settings(cluster, running, {"mysql.max_connections": 500})
     assert "mysqld.max_connections" in refusal.value.hint
 
 

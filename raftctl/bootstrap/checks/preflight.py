@@ -74,7 +74,7 @@ def check_cluster(
     if members is None:  # else `cluster` has only the hosts that join
         findings += check_updates(cluster, {name: found.updates for name, found in facts.items()})
     findings += [warning(cluster.name, "inventory", text, "see `raftctl inventory`") for text in cluster.warnings]
-    if even := even_number(len(cluster.voters)):
+    if members is None and (even := even_number(len(cluster.voters))):
         fix = "add a host (raftctl_role: witness needs no MySQL) or remove one"
         findings.append(warning(cluster.name, "voters", even, fix))
     servers = {name: found.mysql for name, found in facts.items() if found.mysql is not None}

@@ -5,7 +5,7 @@ from __future__ import annotations
 import posixpath
 import re
 import zlib
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Final
 
 from raftctl.bootstrap.checks.startup import Startup
@@ -97,6 +97,23 @@ def overridden(settings: Iterable[Setting], options: Sequence[Option]) -> list[s
         return setting.variable in values and same(values[setting.variable], setting.value)
 
     return list(dict.fromkeys(setting.variable for setting in settings if not is_in_force(setting)))
+
+
+def ignored_log_names(options: Sequence[Option], datadir: str) -> Iterator[tuple[str, str]]:
+    """Yield what to tell the DBA, and what to do, if raftctl's file overrides the DBA's new name for a log."""
+
+    def place(value: str) -> str:
+        return posixpath.splitext(posixpath.normpath(posixpath.join(datadir, value)))[0]  # mysqld drops an extension
+
+    for name in ("log_bin", "relay_log"):
+        named = [option for option in options if option.name == name and option.value not in ("", "ON", "OFF")]
+        theirs = [option for option in named if not is_own(option)]
+        if theirs and is_own(named[-1]) and place(theirs[-1].value) != place(named[-1].value):
+            what = (
+                f"{name} = {theirs[-1].value} in {theirs[-1].path} is ignored: {FILE_NAME} keeps {named[-1].value}, "
+                "because mysqld would not find its logs under another name"
+            )
+            yield what, "remove that line, or move the logs as docs/operate/operations.md describes"
 
 
 def without_include(text: bytes, path: str) -> bytes:

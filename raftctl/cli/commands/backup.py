@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Sequence
 from typing import Annotated
 lazy import sys
 
@@ -12,16 +13,19 @@ lazy from msgspec.structs import replace
 from raftctl.cli.app import App, Output
 from raftctl.cli.confirmation import DryRun, Yes, show_plan, warn
 from raftctl.cli.options import Options, members, with_options
+from raftctl.cli.several import ask_each, emit_each, require_all, several
 from raftctl.cli.times import cluster_time_or_own, parse_time
 from raftctl.cli.views.progress import shown
 from raftctl.cli.views.render import result
 from raftctl.errors import HostError, RaftctlError, RefusedError, UsageError
+from raftctl.waiting import COMMAND_SECONDS, Patience
 lazy from raftctl.backup.jobs import Create, PlanRestore
 lazy from raftctl.backup.restoring import table_dump
 lazy from raftctl.backup.restoring.restore_point import Target
-lazy from raftctl.backup.restoring.search import Find, ListBackups, Open
+lazy from raftctl.backup.restoring.search import Find, ListBackups, Listing, Open
 lazy from raftctl.backup.restoring.side_server import Verify
 lazy from raftctl.backup.saving.verification import outcome_of, reason_of
+lazy from raftctl.backup.scratch_server import Progress
 lazy from raftctl.cli.commands.backup_expire import expire_from_here
 lazy from raftctl.cli.this_machine import places_for
 lazy from raftctl.cli.views import backups as views
@@ -29,13 +33,14 @@ lazy from raftctl.client.lookup import managed_cluster
 lazy from raftctl.client.mysql_login import log_in_to_copy
 lazy from raftctl.mysql.binlog.statement_effects import parse_table
 lazy from raftctl.mysql.table_definitions import TableName
-lazy from raftctl.operations.backup_places import name_of
+lazy from raftctl.operations.backup_places import Place, Places, name_of
 lazy from raftctl.planner.prediction.estimates import size_text
 lazy from raftctl.reports.backups import Outcome
 
 app = App(help="Make, list, search, test and expire backups.\n\nExample: raftctl backup list")
 
 LAST_IN_A_TABLE, LAST_AS_DATA = 200, 50_000
+_RESTICS_AT_ONCE = 8  # each takes a core and about 60 MB to derive its key
 
 
 def _not_empty(text: str) -> str:
@@ -189,16 +194,41 @@ def list_backups(options: Options, on: On = None, source: Source = None) -> None
 
     Needs only the inventory, the repository and its password.
 
+    With a list or pattern in `-c`, it shows one line for each of those clusters.
+
     Example: raftctl backup list
     """
+    if not (on or source) and (each := several(options)):
+        _list_several(each)
+        return
     places = places_for(options, on, source)
     with shown(lines=False) as progress:
-        place, _ = places.first(Open(), progress)
-        listing = places.run(place, ListBackups(), progress)
-        if listing.has_several_clusters and (own := places.own_history()):
-            listing = places.run(place, ListBackups(own=own), progress)
+        place, listing = _listing(places, progress)
     views.say_where(places, place)
     views.show_listing(listing, options)
+
+
+def _listing(places: Places, progress: Progress) -> tuple[Place, Listing]:
+    place, _ = places.first(Open(), progress)
+    listing = places.run(place, ListBackups(), progress)
+    if listing.has_several_clusters and (own := places.own_history()):
+        listing = places.run(place, ListBackups(own=own), progress)
+    return place, listing
+
+
+def _list_several(each: Sequence[Options]) -> None:
+    """Show all whose repository answers. Raises RaftctlError afterwards if one does not."""
+    options, seconds = each[0], Patience(each[0].timeout or COMMAND_SECONDS)
+    outcomes = ask_each(
+        each, lambda one: _listing(places_for(one, None), lambda *_: None)[1], seconds, at_most=_RESTICS_AT_ONCE
+    )
+    if options.output is Output.TABLE:
+        views.show_listings(
+            {str(one.cluster): found.answer for one, found in zip(each, outcomes, strict=True)}, options
+        )
+    else:
+        emit_each(each, outcomes, views.listing_value)
+    require_all(each, [outcome.error for outcome in outcomes], hint="their backups are not listed")
 
 
 @app.command()

@@ -7,51 +7,34 @@ import shlex
 import subprocess
 import sys
 import tempfile
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 from typing import Annotated, Any
 
 import typer
 lazy import yaml
-lazy from msgspec.structs import replace
 
-from raftctl.cli.app import App, Output
+from raftctl.cli.app import App
 from raftctl.cli.confirmation import DryRun, Yes, approved, parse_settings, warn
+from raftctl.cli.in_turn import Change, Plan, change_in_turn
 from raftctl.cli.options import Options, with_options
-from raftctl.cli.views.progress import shown
-from raftctl.cli.views.render import Cell, Column, console, emit, line, result, table
+from raftctl.cli.several import several
 from raftctl.errors import RaftctlError, RefusedError, UsageError
-lazy from raftctl.cli.commands import config_mysqld, config_vip
-lazy from raftctl.cli.commands.config_mysqld import VariableChange, show_differences
-lazy from raftctl.client.cluster import Cluster, open_cluster, requester
-lazy from raftctl.client.lookup import has_inventory, require_administrator
-lazy from raftctl.client.waiting import wait_for_durability, wait_until_synced
-lazy from raftctl.client.wording import pending_restarts
-lazy from raftctl.cluster.commands import ChangeSettings, Rejection
-lazy from raftctl.cluster.request_bodies import SettingsRequest
-lazy from raftctl.cluster.settings.defaults import differing
-lazy from raftctl.cluster.settings.durability import describe, describe_storage
-lazy from raftctl.cluster.settings.timers import asked_for
+lazy from raftctl.cli.commands.config_change import UNCHANGED, Choice, SettingsChange, Wanted, read_state
+lazy from raftctl.cli.commands.config_mysqld import show_differences
+lazy from raftctl.cli.commands.config_show import show_one, show_several
+lazy from raftctl.client.cluster import open_cluster
+lazy from raftctl.cluster.commands import Rejection
 lazy from raftctl.cluster.settings.variables import PREFIX, canonical
-lazy from raftctl.cluster.settings.zones import is_zoned
-lazy from raftctl.cluster.state import ClusterState, Engine, HistoryEntry, Settings
-lazy from raftctl.cluster.versions import NEEDS_RISE, RAISE_IT
-lazy from raftctl.inventory.load import SETTINGS, as_written, changeable, changed_settings
+lazy from raftctl.cluster.state import ClusterState
+lazy from raftctl.inventory.differences import listed_settings, other_differences
+lazy from raftctl.inventory.fields import is_unset
+lazy from raftctl.inventory.load import as_written
 lazy from raftctl.inventory.model import ClusterInventory
 lazy from raftctl.inventory.yaml_file import parse_yaml
-lazy from raftctl.migrations.log import edge
-lazy from raftctl.migrations.log.edge import has_risen, needs_upgrade
-lazy from raftctl.planner.primary.switch_back import is_away, is_overruled, renewal, wait_seconds, why_off
-lazy from raftctl.planner.settings.timers import refuse_change
-lazy from raftctl.planner.settings.zone_settings import refuse_zones, turns_zone
-lazy from raftctl.reports.facts import MemberFacts
 
 app = App(help="Show and change the settings of the running cluster.\n\nExample: raftctl config show")
 
-DECISION_SECONDS = 10.0
-SYNC_SECONDS = 30.0  # for the replicas to follow `acknowledge_from: disk`
-ZONE_SECONDS = 60.0  # for the right replicas to acknowledge after a change to or from `durability: zone`
-MEMBER_SECONDS = 3.0  # how long to wait for a member's answer; the member may be down
 _REMOVABLE = (
     "vip.address=",
     "vip.interface=",
@@ -60,7 +43,6 @@ _REMOVABLE = (
     "rebuild.max_bandwidth=",
     "checksum.ignore=",
 )
-UNCHANGED = "nothing to do: the cluster already uses these settings"
 
 Changes = Annotated[
     list[str],
@@ -73,56 +55,13 @@ Changes = Annotated[
 def show(options: Options) -> None:
     """Show the current settings, and how they differ from the inventory.
 
+    With a list or pattern in `-c`, it shows which of those clusters have which value.
+
     Example: raftctl config show"""
-    cluster = open_cluster(options)
-    state = _state(cluster, options)
-    running = as_written(state.settings, state.engine)
-    listed = running
-    if has_inventory(cluster.inventory):
-        listed = as_written(_of_inventory(cluster.inventory, state), state.engine)
-    running |= dict.fromkeys(sorted(listed.keys() - running.keys()))
-    live = _group_settings(cluster, state, options)
-    variables, now = config_mysqld.in_force(cluster, state, options), cluster.patient_status(options.timeout)
-    if options.output is not Output.TABLE:
-        differs = [name for name in running if running[name] != listed[name]]
-        number = state.settings_number
-        value = {"number": number, "settings": running, "inventory": listed, "differs": differs, "live": live}
-        pending = {row.name: row.mysql.restart_pending for row in now.members if row.mysql}
-        value |= {"variables": variables, "restart_pending": {name: one for name, one in pending.items() if one}}
-        if state.settings.failover_prefer_zone:
-            value["switches_back"] = not is_overruled(state)
-        emit(value, options.output)
-        return
-    rows = [
-        [
-            Cell(name),
-            Cell(_text(value)),
-            Cell("" if value == listed[name] else f"the inventory would give {_text(listed[name])}", "yellow"),
-        ]
-        for name, value in running.items()
-    ]
-    screen = console()
-    screen.print(table([Column("SETTING"), Column("VALUE"), Column("", wraps=True)], rows, screen.width))
-    if live:
-        names = next(iter(live.values()))
-        values = {name: _on_members(name, live) for name in names}
-        cells = [[Cell("" if i else name), Cell(text)] for name in names for i, text in enumerate(values[name])]
-        screen.print(table([Column("GROUP_REPLICATION_..."), Column("IN MYSQLD", wraps=True)], cells, screen.width))
-    if variables:
-        config_mysqld.show_values(variables)
-    for text in pending_restarts(now):
-        line(text)
-    if is_away(state):
-        line(_way_back(state))
-    line(f"number of changes since the cluster was bootstrapped: {state.settings_number}")
-
-
-def _of_inventory(inventory: ClusterInventory, state: ClusterState) -> Settings:
-    """Return the values that the inventory names, and its defaults for what a person has set only in the cluster.
-
-    Other values do not count as differences: the cluster began with them, or has adopted them from its MySQL group."""
-    defaults = {field: getattr(inventory.settings, field) for field in SETTINGS.values() if field in state.chosen.names}
-    return inventory.applied_to(replace(state.settings, **defaults))
+    if each := several(options):
+        show_several(each)
+    else:
+        show_one(options)
 
 
 @app.command("diff")
@@ -134,7 +73,35 @@ def diff(options: Options) -> None:
 
     Example: raftctl config diff"""
     cluster = open_cluster(options)
-    show_differences(cluster, _state(cluster, options), options)
+    show_differences(cluster, read_state(cluster, cluster.status(options.timeout), options), options)
+
+
+@app.command("apply")
+@with_options
+def apply(options: Options, dry_run: DryRun = False, yes: Yes = False) -> None:
+    """Give the cluster the settings that the inventory names.
+
+    Shows the differences, and changes them as `raftctl config set` does: a MySQL variable is tried on one replica
+    first. A setting that the inventory does not name stays as it is. To give up a variable, write `unset` as its value.
+
+    Refuses a change that would make writes wait now, such as durability_policy: strict while the replicas are away.
+
+    With a list or pattern in `-c`, it changes those clusters in turn. It leaves out one that it cannot plan, and stops
+    if a change fails.
+
+    Example: raftctl config apply --dry-run
+    """
+
+    def listed(inventory: ClusterInventory, state: ClusterState) -> Wanted:
+        changes = listed_settings(inventory)
+        variables = [name for name in changes if name.startswith(PREFIX)]  # somebody may have changed them by hand
+        left = [f"{one}: {fix}" for one, fix in other_differences(inventory, state)]
+        return Wanted(changes, variables, may_stop_writes=False, warnings=left)
+
+    if each := several(options):
+        _change_several(each, listed, dry_run=dry_run, yes=yes)
+    else:
+        _change(options, listed, dry_run=dry_run, yes=yes)
 
 
 @app.command("set")
@@ -148,8 +115,8 @@ def set_(options: Options, changes: Changes, dry_run: DryRun = False, yes: Yes =
     raft.heartbeat_interval, vip.address, vip.interface.
     With `engine: group` also: group.single_primary_mode, group.member_expel_timeout,
     group.unreachable_majority_timeout, group.exit_state_action, group.consistency. The inventory file does not change:
-    write the new values into it yourself. A value that you have set stays when an upgrade brings a new default, even if
-    the setting had that value already.
+    if it names another value, `raftctl config apply` brings that back. A value that you have set stays when an upgrade
+    brings a new default, even if the setting had that value already.
 
     mysqld.NAME=VALUE sets a MySQL variable on all members, written as in my.cnf. One replica tries it first, and the
     primary last. If it needs a restart, run `raftctl restart --pending` afterwards.
@@ -163,12 +130,22 @@ def set_(options: Options, changes: Changes, dry_run: DryRun = False, yes: Yes =
 
     vip.address=none removes the virtual IP. A new one is first checked on the hosts, through SSH.
 
+    With a list or pattern in `-c`, it changes those clusters in turn. It leaves out one that it cannot plan, and stops
+    if a change fails.
+
     Example: raftctl config set durability=all failover.cooldown=30s
     """
     if empty := [text for text in changes if text.strip() in _REMOVABLE]:
         raise UsageError(f"{empty[0]} has no value", hint=f"to remove the setting, write {empty[0].strip()}none")
     asked = parse_settings(changes)
-    _change(options, lambda _state: _parsed(asked), dry_run=dry_run, yes=yes, named=asked)
+    wanted = Wanted(_parsed(asked), named=asked)
+    if not (each := several(options)):
+        _change(options, lambda *_: wanted, dry_run=dry_run, yes=yes)
+    elif is_unset(wanted.changes.get("vip.address")):
+        _change_several(each, lambda *_: wanted, dry_run=dry_run, yes=yes)
+    else:
+        hint = "write each cluster's address into the inventory, and run `raftctl config apply`"
+        raise UsageError("several clusters cannot share one vip.address", hint=hint)
 
 
 @app.command("undo")
@@ -179,14 +156,14 @@ def undo(options: Options, dry_run: DryRun = False, yes: Yes = False) -> None:
     Example: raftctl config undo --dry-run
     """
 
-    def before(state: ClusterState) -> Mapping[str, Any]:
+    def before(_: ClusterInventory, state: ClusterState) -> Wanted:
         if state.settings_before is None:
             raise RefusedError(
                 "the settings have never been changed", reason="nothing-to-do", hint="see `raftctl config show`"
             )
-        return _without_variables(state) | as_written(state.settings_before, state.engine)
+        return Wanted(_without_variables(state) | as_written(state.settings_before, state.engine), is_undo=True)
 
-    _change(options, before, dry_run=dry_run, yes=yes, is_undo=True)
+    _change(options, before, dry_run=dry_run, yes=yes)
 
 
 @app.command("edit")
@@ -197,12 +174,12 @@ def edit(options: Options, dry_run: DryRun = False, yes: Yes = False) -> None:
     Example: raftctl config edit
     """
 
-    def edited(state: ClusterState) -> Mapping[str, Any]:
+    def edited(_: ClusterInventory, state: ClusterState) -> Wanted:
         text = yaml.safe_dump(as_written(state.settings, state.engine), sort_keys=False)
         found = parse_yaml(_in_editor(text.encode()), name="the edited text")
         if not isinstance(found, dict):
             raise UsageError("the edited text contains no settings", hint="keep the form `name: value` on each line")
-        return _without_variables(state, but=found) | found
+        return Wanted(_without_variables(state, but=found) | found)
 
     _change(options, edited, dry_run=dry_run, yes=yes)
 
@@ -229,167 +206,33 @@ def _in_editor(text: bytes) -> bytes:
         return Path(file.name).read_bytes()  # an editor may have replaced the file
 
 
-def _change(
-    options: Options, wanted: Any, *, dry_run: bool, yes: bool, named: Collection[str] = (), is_undo: bool = False
-) -> None:
-    """`named`: the settings to put in force, also if they have these values already."""
-    cluster = open_cluster(options)
-    require_administrator(cluster.inventory)
-    now = cluster.require_quorum(options.timeout)
-    state = _state(cluster, options)
-    changes = wanted(state)
-    settings, notes = _new_settings(cluster, state, changes)
-    chosen = _chosen(state, settings, changes, named)
-    after = as_written(settings, state.engine)
-    plan = _differences(as_written(state.settings, state.engine), after) + _consequences(state, settings)
-    plan += notes + _about_preference(state, settings, is_named="failover.prefer_zone" in named)
-    old = state.settings
-    moves_vip = (old.vip_address, old.vip_interface) != (settings.vip_address, settings.vip_interface)
-    if moves_vip:
-        plan += config_vip.consequences(cluster.inventory, state, settings)
-    is_for_log = settings != old and (bool(plan) or settings.mysqld != old.mysqld)
-    variables = VariableChange(cluster, now, state, settings.mysqld, named, is_undo=is_undo)
-    plan = variables.plan() + plan
-    question = f"Change these settings of {cluster.name}?"
-    if not approved(question, plan or [UNCHANGED], options.output, dry_run=dry_run, yes=yes or not plan):
-        return
-    plan += variables.try_out()
-    if moves_vip and settings.vip_address:
-        config_vip.tell_interfaces(cluster.inventory, state)
-    if is_for_log:
-        body = SettingsRequest(by=requester(), replaces=state.settings_number, settings=settings, chosen=chosen)
-        with shown(lines=False) as progress, variables.on_trial(progress):
-            cluster.post(now, "/v1/settings", body, options.timeout or DECISION_SECONDS)
-    elif chosen and not set(chosen) <= set(state.chosen.names):  # the values stay, and now are a person's
-        body = SettingsRequest(by=requester(), replaces=state.settings_number, settings=asked_for(state), chosen=chosen)
-        cluster.post(now, "/v1/settings", body, options.timeout or DECISION_SECONDS)
-    if "failover.prefer_zone" in named:
-        prefer_again(cluster, options)
-    missing = _wait_for_zones(cluster, state, settings, options, is_named="durability" in named)
-    late = []
-    if settings.acknowledge_from == "disk" and ("acknowledge_from" in named or old.acknowledge_from == "memory"):
-        late = wait_until_synced(cluster.api, state, timeout=options.timeout or SYNC_SECONDS)
-    value = {"changed": bool(plan), "settings": after, "cluster_version": state.cluster_version, "not_yet_synced": late}
-    lines, fields = variables.finish(state.settings_number + (settings != old), options.timeout)
-    result(plan + lines or [UNCHANGED], value | fields | ({"waits_for": missing} if missing else {}), options.output)
-    if missing:
-        warn(f"durability is {settings.durability}, but not yet in force: {missing}. See `raftctl status`")
-    if late:
-        text = f"the setting is changed, but {', '.join(late)} may still acknowledge from memory: see `raftctl status`"
-        warn(text)
-    if moves_vip and settings.vip_address:
-        config_vip.wait_until_held(cluster, settings.vip_address, options.timeout)
+def _change(options: Options, choose: Choice, *, dry_run: bool, yes: bool) -> None:
+    change = SettingsChange(options, choose, warn)
+    question, plan = f"Change these settings of {change.cluster.name}?", change.steps
+    if approved(question, plan or [UNCHANGED], options.output, dry_run=dry_run, yes=yes or not plan):
+        change.carry_out()
 
 
-def _new_settings(cluster: Cluster, state: ClusterState, changes: Mapping[str, Any]) -> tuple[Settings, list[str]]:
-    """Return the settings after `changes`, and what the plan says about durability. Raises RaftctlError."""
-    settings = changed_settings(cluster.inventory.path, cluster.name, state.settings, changes)
-    _check_timers(state, settings)
-    for refusal in refuse_zones(state, settings):
-        raise RefusedError(refusal.text, reason=refusal.reason.value, hint=refusal.hint)
-    if not turns_zone(state, settings.durability):
-        return settings, []
-    meaning = describe(replace(state, settings=settings))
-    return settings, [f"{meaning} (durability_policy: {settings.durability_policy})"]
+def _change_several(each: Sequence[Options], choose: Choice, *, dry_run: bool, yes: bool) -> None:
+    """Each cluster is planned again at its turn, which may come many minutes after the confirmation."""
+    planned: dict[str | None, int] = {}
 
+    def plan(one: Options) -> Plan:
+        warnings: list[str] = []
+        change = SettingsChange(one, choose, warnings.append)
+        planned[one.cluster] = change.state.settings_number
+        return Plan(change.steps, warnings, if_idle=change.carry_out)
 
-def _chosen(
-    state: ClusterState, wanted: Settings, changes: Collection[str], named: Collection[str]
-) -> tuple[str, ...] | None:
-    """Return the fields that the person has named or changed, without those that only follow another setting.
+    def carry_out(one: Options) -> None:
+        change = SettingsChange(one, choose, lambda _: None)
+        if change.steps and change.state.settings_number != planned[one.cluster]:
+            text = "somebody has changed the settings since the plan"
+            raise RefusedError(text, reason=Rejection.STALE, hint="see `raftctl history`")
+        change.carry_out()
 
-    None until the cluster version has risen: the log cannot hold them, and the leader may refuse the key."""
-    changed = differing(state.settings, wanted)
-    fields = {name: field for name, field in changeable(state.engine).items() if name in changes}
-    chosen = tuple(field for name, field in fields.items() if name in named or field in changed)
-    return chosen if has_risen(state) else None
-
-
-def _wait_for_zones(
-    cluster: Cluster, state: ClusterState, wanted: Settings, options: Options, *, is_named: bool
-) -> str:
-    """Return what a change to or from `durability: zone` still waits for at the timeout."""
-    if not turns_zone(state, wanted.durability) and not (is_named and (is_zoned(state) or state.passive)):
-        return ""
-    changed = replace(state, settings_number=state.settings_number + (wanted != state.settings))
-    return wait_for_durability(cluster.api, changed, timeout=options.timeout or ZONE_SECONDS)
-
-
-def _about_preference(state: ClusterState, wanted: Settings, *, is_named: bool) -> list[str]:
-    is_new = wanted.failover_prefer_zone != state.settings.failover_prefer_zone or (is_named and renewal(state, by=""))
-    after = replace(state, settings=wanted, history=())
-    return [_way_back(after)] if is_new and is_away(after) else []
-
-
-def _way_back(state: ClusterState) -> str:
-    then = why_off(state) or f"raftctl switches over once that zone has been well for {wait_seconds(state):g} s"
-    return f"the primary {state.last_primary} is outside zone {state.settings.failover_prefer_zone}: {then}"
-
-
-def switches_back(cluster: Cluster, options: Options) -> bool:
-    """Whether a zone is preferred, and no person has overruled that."""
-    if not any(row.zone for row in cluster.status(options.timeout).members):
-        return False
-    state = _state(cluster, options)
-    return bool(state.settings.failover_prefer_zone) and not is_overruled(state)
-
-
-def prefer_again(cluster: Cluster, options: Options) -> None:
-    """Let the primary return to the preferred zone. The leader takes unchanged settings as that request."""
-    if renewal(state := _state(cluster, options), by=""):
-        body = SettingsRequest(by=requester(), replaces=state.settings_number, settings=asked_for(state))
-        cluster.post(cluster.status(options.timeout), "/v1/settings", body, options.timeout or DECISION_SECONDS)
-
-
-def _consequences(state: ClusterState, wanted: Settings) -> list[str]:
-    """Return what the administrator must know before the change. Raises RefusedError, also in a dry run."""
-    if needs_upgrade(state, ChangeSettings(replaces=state.settings_number, settings=wanted)):
-        raise RefusedError(NEEDS_RISE, reason=Rejection.NEEDS_UPGRADE, hint=RAISE_IT)
-    is_new = wanted.acknowledge_from != state.settings.acknowledge_from
-    return [describe_storage(wanted)] if is_new and wanted.durability != "async" else []
-
-
-def _check_timers(state: ClusterState, wanted: Settings) -> None:
-    """Refuse absurd Raft timers before the question, and also in a dry run. Raises UsageError."""
-    for refusal in refuse_change(state, wanted):
-        hint = "the defaults are 1s and 300ms. A silent primary is replaced after about one election timeout"
-        raise UsageError(f"raft.{refusal.text}", hint=hint)
-
-
-def _state(cluster: Cluster, options: Options) -> ClusterState:
-    """Return the cluster state from the first member to answer. Raises NoQuorumError."""
-    members, seconds = cluster.in_order(cluster.status(options.timeout)), options.timeout or DECISION_SECONDS
-    state = cluster.api.fetch(members, "/v1/member", seconds, MemberFacts).state
-    if edge.has_risen(state) or not state.settings.failover_prefer_zone:
-        return state
-    return edge.with_facts(state, cluster.api.fetch(members, "/v1/history", seconds, list[HistoryEntry]))
-
-
-def _group_settings(cluster: Cluster, state: ClusterState, options: Options) -> dict[str, dict[str, str]]:
-    """Return each reachable member's Group Replication settings. Empty with semi-sync."""
-    if state.engine is not Engine.GROUP:
-        return {}
-    members = {name: state.members[name] for name in state.data_members}
-    answers = cluster.api.fetch_all(members, "/v1/member", options.timeout or MEMBER_SECONDS, MemberFacts)
-    seen = {name: facts.report.observation for name, facts in answers.items() if isinstance(facts, MemberFacts)}
-    return {name: found.group.settings for name, found in seen.items() if found and found.group}
-
-
-def _on_members(setting: str, live: Mapping[str, Mapping[str, str]]) -> list[str]:
-    """Return the value of `setting`, or one line per member if the values differ."""
-    values = {member: settings.get(setting, "") for member, settings in live.items()}
-    if len(set(values.values())) == 1:
-        return [next(iter(values.values()))]
-    return [f"{member}: {value}" for member, value in values.items()]
-
-
-def _differences(before: Mapping[str, Any], after: Mapping[str, Any]) -> list[str]:
-    names = (name for name in after if not name.startswith("mysqld.") and after[name] != before[name])
-    return [f"{name}: {_text(before[name])} -> {_text(after[name])}" for name in names]
-
-
-def _text(value: object) -> str:
-    return str(value).lower() if isinstance(value, bool | None) else str(value)
+    question = f"Change the settings of {len(each)} clusters?"
+    change = Change(plan, carry_out, question, stops_at_failure=True, skips_unplanned=True)
+    change_in_turn(each, change, dry_run=dry_run, yes=yes)
 
 
 def _parsed(changes: Mapping[str, str]) -> dict[str, Any]:

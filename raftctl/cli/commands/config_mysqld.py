@@ -69,7 +69,7 @@ class VariableChange:
         differing = {name for told in reports.values() for name in told.differing}
         self._again = {name: after[name] for name in sorted(same & differing & after.keys())}
 
-    def plan(self) -> list[str]:
+    def plan(self, caution: Callable[[str], None]) -> list[str]:
         """Let every working member check the values, which changes nothing. Raises RefusedError."""
         lines = [f"{key}: {change}" for key, change in self._changes.items()]
         lines += [f"{PREFIX}{name}: {value} again, where it differs" for name, value in self._again.items()]
@@ -84,21 +84,21 @@ class VariableChange:
         later = sorted({name for answer in answers for name in answer["needs_restart"]})
         self._online = {name: value for name, value in self._new.items() if name not in later}
         if self._new:
-            self._refuse_harm(answers)
+            self._refuse_harm(answers, caution)
         return lines + [f"{name} needs a restart of mysqld" for name in later]
 
-    def _refuse_harm(self, answers: list[dict[str, Any]]) -> None:
-        harms = sorted({harm for answer in answers for harm in answer["harms"]}) or self._refused_at_start()
+    def _refuse_harm(self, answers: list[dict[str, Any]], caution: Callable[[str], None]) -> None:
+        harms = sorted({harm for answer in answers for harm in answer["harms"]}) or self._refused_at_start(caution)
         if harms:
             raise RefusedError(
                 "no setting was changed", causes=harms, reason="invalid-settings", hint="choose another value"
             )
         for doubt in sorted({doubt for answer in answers for doubt in answer["doubts"]}):
-            warn(f"after this change, {doubt}")
+            caution(f"after this change, {doubt}")
         if self._online and list(self._working) == [self._state.primary]:
-            warn("no replica works, so the primary is the first to try the new values")
+            caution("no replica works, so the primary is the first to try the new values")
 
-    def _refused_at_start(self) -> list[str]:
+    def _refused_at_start(self, caution: Callable[[str], None]) -> list[str]:
         """Of a value that needs a restart, SQL checks only the type. So ask mysqld's program, if SSH works."""
         values = {name: value for name, value in self._new.items() if name not in self._online}
         for host in self._hosts if values else ():
@@ -106,7 +106,7 @@ class VariableChange:
                 if why := refused_value(reach(host), located(host).mysql_socket, values):
                     return [of_member(host.name, f"mysqld would not start: {why}")]
             except RaftctlError as error:
-                warn(f"only the first restart will show whether mysqld takes the new values: {error}")
+                caution(f"only the first restart will show whether mysqld takes the new values: {error}")
                 break
         return []
 

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
 import msgspec
 
 from raftctl.bootstrap import vip_on_host
-from raftctl.bootstrap.checks.finding import failures
+from raftctl.bootstrap.checks.finding import Severity, failures
 from raftctl.bootstrap.checks.vip_checks import Situation, check_vip
-from raftctl.cli.commands.bootstrap import show_findings
 from raftctl.client.cluster import Cluster
 from raftctl.client.waiting import on_all
 from raftctl.cluster.settings.vip import parse_address
@@ -23,20 +23,18 @@ from raftctl.waiting import poll
 TAKE_SECONDS: Final = 10.0
 
 
-def consequences(inventory: ClusterInventory, state: ClusterState, wanted: Settings) -> list[str]:
+def consequences(
+    inventory: ClusterInventory, state: ClusterState, wanted: Settings, caution: Callable[[str], None]
+) -> list[str]:
     """Check the hosts, and return the lines for the plan. Raises RefusedError."""
     old, new = (text and parse_address(text).ip for text in (state.settings.vip_address, wanted.vip_address))
     known = Situation(primary=state.primary, is_in_use=old == new)
     findings = check_vip(_members(inventory, state), wanted, known)
-    failed = failures(findings)
-    show_findings([finding for finding in findings if finding not in failed[:1]])
-    if failed:
-        raise RefusedError(
-            "cannot change the VIP",
-            reason="preflight",
-            causes=[f"{failed[0].host}: {failed[0].what}"],
-            hint=failed[0].fix,
-        )
+    for one in (finding for finding in findings if finding.severity is Severity.WARN):
+        caution(f"{one.host}: {one.what} ({one.fix})")
+    if failed := failures(findings):
+        causes, fixes = [f"{one.host}: {one.what}" for one in failed], dict.fromkeys(one.fix for one in failed)
+        raise RefusedError("cannot change the VIP", reason="preflight", causes=causes, hint="; ".join(fixes))
     lines = [f"{state.primary} releases {old}, and ends the connections to that address"] if old and old != new else []
     return lines + ([f"{state.primary} holds {new}, which then moves with the primary"] if new and old != new else [])
 

@@ -125,7 +125,8 @@ def restore_settings(
     config: Config, primary: Annotated[bool, typer.Option("--primary", help="This server stays the primary.")] = False
 ) -> None:
     """Give mysqld the values that it had before bootstrap. The controller must be stopped."""
-    restore(config, is_primary=primary)
+    for why in restore(config, is_primary=primary):
+        typer.echo(f"mysqld gets this earlier value only at its next start: {why}", err=True)
 
 
 @app.command("leave-flusher", hidden=True)

@@ -20,13 +20,13 @@ from raftctl.cli.options import Options, with_options
 from raftctl.cli.views import render
 from raftctl.cli.views.progress import shown
 from raftctl.cli.views.render import result
-from raftctl.errors import RaftctlError, RefusedError, UsageError
-from raftctl.waiting import Patience
+from raftctl.errors import NoQuorumError, RaftctlError, RefusedError, UsageError
+from raftctl.waiting import Deadline, Patience, retry
 lazy from raftctl.bootstrap import flushers
 lazy from raftctl.bootstrap.set_up import PreflightError
-lazy from raftctl.client.cluster import open_cluster
+lazy from raftctl.client.cluster import PATIENT_SECONDS, open_cluster
 lazy from raftctl.client.lookup import managed_cluster
-lazy from raftctl.client.rehearsed import rehearse_now
+lazy from raftctl.client.rehearsed import PROOF_SECONDS, rehearse_now
 lazy from raftctl.cluster.request_bodies import (
     AddRequest,
     MemberChange,
@@ -45,6 +45,7 @@ app = App(help="List, add, remove, repair, change and drain members.\n\nExample:
 
 REMOVAL_SECONDS = Patience(120.0)
 SEEDING_SECONDS = Patience(2 * 3600.0)  # a controller shows no progress while mysqld recovers after the CLONE
+_CLEAN_UP = "list the host in the inventory once more, and repeat this command: it stops raftctl and closes mysqld"
 
 
 @app.command("list")
@@ -138,26 +139,29 @@ def remove(options: Options, name: Name, dry_run: DryRun = False, yes: Yes = Fal
 
     If it is the primary, another member takes over first. Stops raftctl on its host; MySQL keeps running there,
     read-only, without replication, and closed to applications. If the host or its mysqld is down, run this command
-    again when it is back.
+    again when it is back; the inventory must list the host for that.
 
     Example: raftctl member remove db3
     """
     request = _request(options, "remove", RemoveRequest(name=name))
     name = request.name
-    is_out = name not in request.state().members and name in request.cluster.inventory.members()
+    is_out = name not in (known := request.state().members)
+    if is_out and name not in request.cluster.inventory.members():
+        hint = f"its members are {', '.join(sorted(known))}. If {name} was removed while it was down, {_CLEAN_UP}"
+        raise UsageError(f"{name} is not a member of {request.cluster.name}", hint=hint)
     plan = [f"{name} is already removed: stop its controller and watchdog"] if is_out else request.plan()
     if not approved(f"Remove {name} from {request.cluster.name}?", plan, options.output, dry_run=dry_run, yes=yes):
         return
     if not is_out:
         _carry_out(request, lambda s: name not in s.members, lambda s: s.leaving == name, REMOVAL_SECONDS)
+    note = f"remove {name} from the inventory, or add it again with `raftctl member add {name}`"
     try:
-        note = f"remove {name} from the inventory, or add it again with `raftctl member add {name}`"
         if retire(request.cluster.inventory, name, warn):
             note = f"its mysqld refuses applications until you run SET PERSIST offline_mode = OFF there. Now {note}"
         elif request.cluster.inventory.host(name).has_mysql:
-            note = f"its mysqld is down, and would serve old rows: if it starts, run this command again. Then {note}"
+            note = f"its mysqld is down, and would serve old rows. Now {note}. If mysqld starts again, {_CLEAN_UP}"
     except RaftctlError as error:  # safe: other controllers ignore a former member, and its mysqld starts read-only
-        note = f"could not stop raftctl on its host: {error}. If the host is down, run this command again later"
+        note = f"could not stop raftctl on its host: {error}. Now {note}. If the host returns, {_CLEAN_UP}"
     _report(options, request, f"{name} is no longer a member of {request.cluster.name}", note)
 
 
@@ -167,14 +171,18 @@ def rehearse(options: Options, name: Name) -> None:
     """Wait until a member has passed a new rehearsal of a failover.
 
     It must be able to follow each other data member, and each must be able to follow it. This changes nothing.
-    Run it between the hosts of your own rolling maintenance. It exits with 1 if the rehearsal fails.
+    Run it between the hosts of your own rolling maintenance, even while the host still boots. It exits with 1 if the
+    member has not passed within --timeout [default: 1m].
 
     Example: raftctl member rehearse db3"""
     cluster = open_cluster(options)
-    now = cluster.require_quorum(options.timeout)
+    deadline = Deadline(seconds := options.timeout or PROOF_SECONDS)
+    # A host that boots is silent, and may be needed for the quorum. One attempt must not use up a long --timeout.
+    attempt = seconds if seconds < PATIENT_SECONDS else None
+    now = retry(lambda: cluster.require_quorum(attempt), NoQuorumError, timeout=seconds, every=1.0)
     name = cluster.inventory.full_name(name, (row.name for row in now.members))
     with shown() as progress:
-        is_rehearsed = rehearse_now(cluster.api, cluster.in_order(now), name, progress)
+        is_rehearsed = rehearse_now(cluster.api, cluster.in_order(now), name, progress, deadline)
     text = f"{name} can take its part in a failover" if is_rehearsed else f"{name} takes no part in a failover"
     result([text], {"member": name, "rehearsed": is_rehearsed, "text": text}, options.output)
 

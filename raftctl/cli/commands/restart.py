@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import shlex
 import time
 from collections.abc import Sequence
@@ -10,12 +11,15 @@ from typing import Annotated
 import typer
 
 from raftctl.cli.confirmation import DryRun, Yes, approved, show_plan, warn
+from raftctl.cli.in_turn import Change, Plan, change_in_turn
 from raftctl.cli.options import Options, members, with_options
+from raftctl.cli.several import several
 from raftctl.cli.views.progress import shown
 from raftctl.cli.views.render import result
 from raftctl.client.selection import Via
 from raftctl.errors import RaftctlError, RefusedError, UsageError
-lazy from raftctl.cli.commands.config import prefer_again, switches_back
+from raftctl.waiting import COMMAND_SECONDS, Patience
+lazy from raftctl.cli.commands.config_change import prefer_again, switches_back
 lazy from raftctl.client.cluster import open_cluster
 lazy from raftctl.client.lookup import require_administrator
 lazy from raftctl.operations.restart import RollingRestart
@@ -38,29 +42,68 @@ def restart(
     cluster is not healthy, and refuses if writes would stop. --timeout is for each step; without it, a step ends after
     an hour without progress.
 
+    With a list or pattern in `-c`, it restarts those clusters in turn. It leaves out one that it cannot plan, and stops
+    if a restart fails.
+
     Example: raftctl restart --dry-run
     """
     if not all(name.strip() for name in names or ()):
         raise UsageError("a name is empty", hint="give the names of members, or none to restart all")
+    if names or not (each := several(options)):  # a name belongs to one cluster
+        _restart(options, names or (), pending=pending, dry_run=dry_run, yes=yes)
+        return
+
+    def way_on(clusters: Sequence[str]) -> str:
+        rest = dataclasses.replace(options, cluster=",".join(clusters))
+        return f"continue with `{command_for(['--pending'] if pending else [], rest)}`"
+
+    change = Change(
+        lambda one: _plan(one, pending=pending),
+        lambda one: _restart(one, (), pending=pending, dry_run=False, yes=True),
+        f"Restart mysqld in {len(each)} clusters?",
+        stops_at_failure=True,
+        plan_seconds=Patience(COMMAND_SECONDS),
+        skips_unplanned=True,
+        way_on=way_on,
+    )
+    change_in_turn(each, change, dry_run=dry_run, yes=yes)
+
+
+def _plan(options: Options, *, pending: bool) -> Plan:
+    cluster = open_cluster(options)
+    require_administrator(cluster.inventory)
+    rolling = RollingRestart(cluster, lambda _: None, timeout=options.timeout)
+    steps = rolling.prepare((), lambda _: None, only_pending=pending)
+    return Plan(plan_of(steps), _doubts(rolling), if_idle=lambda: _say_idle(rolling, options))
+
+
+def _doubts(rolling: RollingRestart) -> list[str]:
+    text = "has not told whether a setting waits for a restart there. See `raftctl status`"
+    return [f"{name} {text}" for name in rolling.pending_unknown]
+
+
+def _unknown(rolling: RollingRestart) -> dict[str, list[str]]:
+    return {"pending_unknown": rolling.pending_unknown} if rolling.pending_unknown else {}
+
+
+def _say_idle(rolling: RollingRestart, options: Options) -> None:
+    idle = {"restarted": [], "primary": rolling.primary, "before": rolling.primary, "seconds": 0.0, "plan": []}
+    where = " on the other members" if rolling.pending_unknown else ""
+    result([f"nothing to do: no setting waits for a restart{where}"], {**idle, **_unknown(rolling)}, options.output)
+
+
+def _restart(options: Options, names: Sequence[str], *, pending: bool, dry_run: bool, yes: bool) -> None:
     cluster = open_cluster(options)
     require_administrator(cluster.inventory)
     with operation(cluster.inventory, "restart", dry_run=dry_run) as runner:
         rolling = RollingRestart(cluster, runner.progress, timeout=options.timeout)
         with shown(lines=False) as progress:
-            steps = rolling.prepare(names or (), progress, only_pending=pending)
-        for name in rolling.pending_unknown:
-            warn(f"{name} has not told whether a setting waits for a restart there. See `raftctl status`")
-        unknown = {"pending_unknown": rolling.pending_unknown} if rolling.pending_unknown else {}
+            steps = rolling.prepare(names, progress, only_pending=pending)
+        for text in _doubts(rolling):
+            warn(text)
+        unknown = _unknown(rolling)
         if not steps:
-            idle: dict[str, object] = {
-                "restarted": [],
-                "primary": rolling.primary,
-                "before": rolling.primary,
-                "seconds": 0.0,
-                "plan": [],
-            }
-            where = " on the other members" if rolling.pending_unknown else ""
-            result([f"nothing to do: no setting waits for a restart{where}"], idle | unknown, options.output)
+            _say_idle(rolling, options)
             return
         if dry_run:
             show_plan(plan_of(steps), options.output, **unknown)

@@ -57,6 +57,12 @@ def with_selection(text: str) -> str:
     return _COMMAND.sub(complete, text) if _selection else text
 
 
+def with_clusters(text: str, clusters: str) -> str:
+    """Like `with_selection`, but for these clusters of the user's inventory."""
+    with selecting(Path(_selection[1]) if _selection[:1] == ["-i"] else None, clusters):
+        return with_selection(text)
+
+
 def has_command(text: str) -> bool:
     return ": raftctl " in text or _TO_PASTE.search(text) is not None
 

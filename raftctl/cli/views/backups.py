@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shlex
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from raftctl.backup.restoring.restore_point import Plan
@@ -29,6 +29,10 @@ lazy from raftctl.hosts.ssh.route import ssh_command
 _BASES: Final = (
     *(Column("BACKUP"), Column("FINISHED"), Column("MEMBER", 1), Column("SIZE", 2, right=True)),
     *(Column("MYSQL", 4), Column("HISTORY", 3), Column("VERIFIED")),
+)
+_CLUSTERS: Final = (
+    *(Column("CLUSTER"), Column("BACKUPS", right=True), Column("NEWEST", 1), Column("SIZE", 4, right=True)),
+    *(Column("RESTORABLE FROM", 3), Column("RESTORABLE TO"), Column("TRIAL RESTORE", 2)),
 )
 _WINDOWS: Final = (Column("RESTORABLE FROM"), Column("TO"), Column("HISTORY"))
 _MATCHES: Final = (
@@ -70,22 +74,43 @@ def what_it_lacks(base: Base) -> Iterator[str]:
         yield f"the backup has encrypted data, but not their keys: back up the keyring of {base.member} yourself"
 
 
+def listing_value(listing: Listing) -> dict[str, Any]:
+    verified = listing.verified
+    return {
+        "backups": [base_value(base, is_verified=base.copy in listing.sound) for base in listing.bases],
+        "windows": [
+            {"from": timestamp(one.first), "to": timestamp(one.last), "history": one.history} for one in listing.windows
+        ],
+        "archived_gtid_set": listing.archived,
+        "history": listing.history or None,
+        "last_verified": timestamp(verified.passed_at) if verified.passed_at else None,
+        "verify_seconds": verified.seconds,
+        "verify_error": verified.why or None,
+    }
+
+
+def show_listings(listings: Mapping[str, Listing | None], options: Options) -> None:
+    """Show one line for each cluster. None: its repository could not be read."""
+    rows = [[name, *(_in_brief(listing) if listing else ["unknown"])] for name, listing in listings.items()]
+    _table(_CLUSTERS, [row + ["-"] * (len(_CLUSTERS) - len(row)) for row in rows], options)
+
+
+def _in_brief(listing: Listing) -> list[str]:
+    """Of the current history: the newest base backup, and the newest span without a gap."""
+    bases = [base for base in listing.bases if base.history == listing.history] or listing.bases
+    if not bases:
+        return ["0"]
+    windows, verified = [one for one in listing.windows if one.history == listing.history], listing.verified
+    span = [local_time(windows[-1].first), local_time(windows[-1].last)] if windows else ["-", "-"]
+    passed = local_time(verified.passed_at, "seconds") if verified.passed_at else "none yet"
+    newest = [local_time(bases[-1].finished, "seconds"), size_text(bases[-1].bytes)]
+    return [str(len(listing.bases)), *newest, *span, "not passed" if verified.why else passed]
+
+
 def show_listing(listing: Listing, options: Options) -> None:
     verified = listing.verified
     if options.output is not Output.TABLE:
-        value = {
-            "backups": [base_value(base, is_verified=base.copy in listing.sound) for base in listing.bases],
-            "windows": [
-                {"from": timestamp(one.first), "to": timestamp(one.last), "history": one.history}
-                for one in listing.windows
-            ],
-            "archived_gtid_set": listing.archived,
-            "history": listing.history or None,
-            "last_verified": timestamp(verified.passed_at) if verified.passed_at else None,
-            "verify_seconds": verified.seconds,
-            "verify_error": verified.why or None,
-        }
-        render.emit(value, options.output)
+        render.emit(listing_value(listing), options.output)
         return
     if not listing.bases:
         render.line("the repository has no base backup of this cluster yet; `raftctl backup create` makes one")

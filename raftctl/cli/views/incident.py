@@ -53,8 +53,11 @@ def paragraphs(status: ClusterStatus, room: int) -> list[Paragraph]:
             Paragraph("next:", _next_step(first), style="bold"),
             Paragraph("also:", _named(issue for problem in others for issue in problem.causes), min(lines_max, 2)),
         ]
-        if sum(paragraph.height for paragraph in told) <= room:
+        if (height := sum(paragraph.height for paragraph in told)) <= room:
             break
+    config = Paragraph("config:", "".join(wording.unapplied(status.inventory_differs)))
+    if not first.is_critical and height + config.height <= room:
+        told.append(config)
     return [paragraph for paragraph in told if paragraph.text]
 
 

@@ -182,7 +182,7 @@ def _healthy_text(status: ClusterStatus, topic: Topic) -> str:
         case Topic.REPLICATION:
             return f"{len(_working(status))} of {len(_replicas(status))} replicas replicate"
         case Topic.LAG:
-            return f"largest lag {max(_lags(status).values(), default=0.0):.1f} s"
+            return _lag_text(status)
         case Topic.CONTROLLERS:
             return f"{_controllers(status)} of {len(status.members)} controllers answer"
         case Topic.SOURCE:
@@ -196,6 +196,19 @@ def _healthy_text(status: ClusterStatus, topic: Topic) -> str:
                 f"primary {status.primary}, quorum {quorum.reachable}/{quorum.voters}, "
                 f"can lose {status.failures_tolerated} of its members{vip}{zones}{backup}"
             )
+
+
+def _lag_text(status: ClusterStatus) -> str:
+    """The limits do not apply to a drained replica, nor to a delay. So these replicas are named beside the others."""
+    lags, notes = _lags(status), []
+    for row in _replicas(status):
+        delay = row.mysql.delay_seconds if row.mysql else None
+        if row.drained_until or delay:
+            why = "is drained" if row.drained_until else f"is delayed by {delay} s"
+            lag = lags.pop(row.name, None)
+            notes.append(f"{row.name} {why}, " + ("lag unknown" if lag is None else f"{lag:.1f} s behind"))
+    largest = [f"largest lag {max(lags.values(), default=0.0):.1f} s"] if lags or not notes else []
+    return "; ".join([*largest, *notes])
 
 
 def _working(status: ClusterStatus) -> list[MemberRow]:

@@ -10,7 +10,7 @@ from rich.text import Text
 from rich.tree import Tree
 
 from raftctl.cli.views import incident
-from raftctl.cli.views.advised import has_command, with_selection, wrapped
+from raftctl.cli.views.advised import has_command, with_clusters, with_selection, wrapped
 from raftctl.cli.views.render import Cell, Column, table
 from raftctl.client import wording
 from raftctl.client.wording import count
@@ -80,7 +80,15 @@ def draw(
     if len(found) == 1:
         return _in_full(found[0], width, tree=tree, wide=wide)
     time = Text(f"{_now()}; `raftctl status -c NAME` shows one cluster in full", "dim")
-    return Group(table(_CLUSTERS, [_line(status) for status in found], width), Text(""), time)
+    return Group(table(_CLUSTERS, [_line(status) for status in found], width), Text(""), *_unapplied(found), time)
+
+
+def _unapplied(found: Sequence[ClusterStatus]) -> list[Text]:
+    """Advise one command for all clusters that differ from the inventory."""
+    if not (names := [status.cluster for status in found if status.inventory_differs]):
+        return []
+    text = f"the inventory differs from {count(len(names), 'cluster')}: see `raftctl config apply --dry-run`"
+    return [Text(with_clusters(text, ",".join(names)), "yellow")]
 
 
 def _line(status: ClusterStatus) -> list[Cell]:
@@ -91,7 +99,7 @@ def _line(status: ClusterStatus) -> list[Cell]:
         Cell(wording.quorum_text(status)),
         Cell(str(status.failures_tolerated)),
         Cell(wording.releases(status) or "-"),
-        Cell(wording.first_problem(status)),
+        Cell(wording.first_problem(status) or ("differs from the inventory" if status.inventory_differs else "")),
     ]
 
 
@@ -145,7 +153,7 @@ def _in_full(status: ClusterStatus, width: int, *, tree: bool, wide: bool) -> Re
     notices = [Text(text) for text in (*wording.catch_ups(status), *wording.notices(status))]
     notices += [prose(text) for text in (*wording.needed_zones(status), *wording.without_zone(status))]
     unfinished = (*wording.drains(status), *wording.mixed_versions(status), *wording.pending_restarts(status))
-    pending = [prose(text, "yellow") for text in unfinished]
+    pending = [prose(text, "yellow") for text in (*unfinished, *wording.unapplied(status.inventory_differs))]
     below = [*issues, *notices, *outsiders, *pending, *saved]
     where = status.durability.acknowledge_from if status.durability.required_acks else None
     note = Text(_now() + (f"; replicas acknowledge from {where}" if where else ""), "dim")

@@ -93,6 +93,24 @@ def test_the_ends_of_a_listed_window_can_be_restored(lost, home):
     assert value_of("backup", "verify")["gtid_set"] == listing["archived_gtid_set"]
 
 
+def test_several_clusters_are_listed_beside_one_without_backups(lost, home):
+    inventory = json.loads((home / "inventory.yaml").read_text())
+    clusters, alone = inventory["all"]["children"], value_of("backup", "list")
+    for number, (name, section) in enumerate({"new": clusters["orders"]["vars"]["raftctl"], "off": {}}.items(), 2):
+        host = {
+            "ansible_host": f"127.0.0.{number}",
+            "raftctl_dir": f"{home}/{name}",
+            "raftctl_mysql_socket": f"/{name}",
+        }
+        clusters[name] = {"vars": {"ansible_connection": "local", "raftctl": section}, "hosts": {f"db{number}": host}}
+    (home / "inventory.yaml").write_text(json.dumps(inventory))
+    first, second = value_of("backup", "list", "-c", "orders,new")
+    assert (first, second["cluster"], second["backups"]) == ({"cluster": "orders", "error": None, **alone}, "new", [])
+    done = raftctl("backup", "list", "-c", "*")
+    counts = [text.split()[:2] for text in done.stdout.splitlines()[1:]]
+    assert (done.returncode, counts) == (2, [["orders", "1"], ["new", "0"], ["off", "unknown"]])
+
+
 def test_a_repository_without_this_cluster_is_no_error(home):
     inventory = home / "inventory.yaml"
     inventory.write_text(inventory.read_text().replace('"orders"', '"other"'))

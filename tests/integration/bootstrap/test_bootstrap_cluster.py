@@ -449,7 +449,8 @@ def test_settings_that_only_the_log_can_change_are_pointed_out(running: Sandbox)
         (warning,) = [found for found in run(running, dry_run=True).warnings if found.check == "settings"]
     finally:
         running.inventory.write_text(text)
-    assert warning.what == "durability stays 'majority': 'all' in the inventory has no effect"
+    assert warning.what == "durability is majority, but the inventory has all"
+    assert warning.fix == "run `raftctl config apply`"
 
 
 def test_why_there_is_no_leader_is_said_for_each_member(running: Sandbox) -> None:

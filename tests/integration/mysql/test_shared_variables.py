@@ -164,6 +164,17 @@ def test_coupled_variables_that_were_set_in_turn_are_given_back(host: Host) -> N
     assert (host.converge(), host.values()) == (SETTLED, before)
 
 
+def test_only_a_set_global_that_has_run_is_named_as_a_source(host: Host) -> None:
+    """Each session of raftctl sets its own sql_mode, and MySQL records that like a SET GLOBAL."""
+    with host.member.root() as root, host.member.admin() as conn:
+        root.execute("SET GLOBAL max_connections = 222, SESSION join_buffer_size = 300000")
+        conn.execute("SET GLOBAL host_cache_size = 222")
+        sources = {name: one.source for name, one in sql.with_sources(conn).items()}
+    names = ("max_connections", "host_cache_size", "sql_mode", "join_buffer_size", "back_log")
+    assert [sources[name] for name in names] == ["SET GLOBAL", "raftctl", "not recorded", "not recorded", "default"]
+    assert sources["server_id"].endswith(".cnf")
+
+
 def test_the_accounts_in_use(standing: MySQLMember) -> None:
     with standing.admin() as conn, standing.app(), standing.app():
         sessions = client_usage.sessions(conn)

@@ -171,3 +171,21 @@ def test_kept_data_and_the_dbas_directories_stay(tmp_path: Path) -> None:
         shutil.rmtree(path.parent)
     subprocess.run(argv, check=True, timeout=120, capture_output=True)
     assert list((tmp_path / "host").iterdir()) == []
+
+
+def test_the_command_of_a_shared_witness_stays_until_its_last_cluster_leaves(tmp_path: Path) -> None:
+    command, suffixes = tmp_path / "command", ["", "-billing", "-shop"]
+    for suffix in suffixes:
+        (tmp_path / f"raftctl{suffix}").mkdir()
+        (tmp_path / f"raftctl{suffix}" / "raftctl").touch(0o755)
+        (tmp_path / f"raftctl-controller{suffix}.service").touch()
+    command.symlink_to(tmp_path / "raftctl" / "raftctl")
+
+    def uninstall(suffix: str) -> str | None:
+        script, runtime = PLAYBOOK.parent / "files" / "pass_command_on.sh", tmp_path / f"raftctl{suffix}"
+        subprocess.run(["sh", script, command, runtime, tmp_path], check=True, timeout=60)
+        shutil.rmtree(runtime)
+        (tmp_path / f"raftctl-controller{suffix}.service").unlink()
+        return command.readlink().parent.name if command.is_symlink() else None
+
+    assert [uninstall(suffix) for suffix in ("", "-shop", "-billing")] == ["raftctl-billing", "raftctl-billing", None]

@@ -301,6 +301,25 @@ def test_the_file_of_release_1_0_0_keeps_the_servers_identity_and_gives_the_rete
     assert not made.restart
 
 
+@pytest.mark.parametrize(
+    ("line", "is_told"),
+    [
+        ("relay_log = /fast/relay-bin", True),
+        ("log-bin = other", True),
+        ("relay-log = /data/host-relay-bin.log", False),
+        ("log_bin", False),
+    ],
+)
+def test_a_later_name_for_a_log_is_not_overridden_in_silence(line, is_told):
+    files = {
+        "/etc/mysql/my.cnf": "!includedir /etc/mysql/conf.d/",
+        "/etc/mysql/conf.d/a.cnf": f"[mysqld]\n{line}",
+        OWN: "[mysqld]\nlog_bin = /logs/host-bin\nrelay_log = host-relay-bin\n",
+    }
+    found_fault = complaints(member(found(files=files)), primary="", is_formed=True)
+    assert (("db1", Severity.WARN, "log-names") in found_fault) == is_told
+
+
 def test_a_plan_shows_no_line_of_the_dbas_files():
     made = plan(found(files={"/etc/my.cnf": "[client]\npassword=hidden\n[mysqld]\nport=3306"}))
     assert "hidden" not in f"{made!r}{made.lines}"

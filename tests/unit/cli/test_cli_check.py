@@ -7,7 +7,7 @@ import json
 import pytest
 
 from raftctl.cli.views.nagios import Level, Range, Topic, judge
-from raftctl.cluster.state import Pause, Phase
+from raftctl.cluster.state import Drain, Pause, Phase
 from raftctl.errors import UsageError
 from raftctl.reports.facts import MemberFacts, MySQLState
 from tests.support.builders.member_facts import (
@@ -259,3 +259,9 @@ def test_json(orders, raftctl):
         "text": "orders: 3 of 3 controllers answer",
         "perfdata": ["controllers=3;;;0;3"],
     }
+
+
+@pytest.mark.parametrize("seconds", [9.6, 600.0])
+def test_check_lag_names_a_drained_replica_and_stays_ok(seconds):
+    said = line(with_state(lagging(seconds), drains={"db3": Drain("", "ann", 0)}), Topic.LAG)
+    assert said.startswith(f"RAFTCTL OK - orders: largest lag 0.0 s; db3 is drained, {seconds} s behind|")

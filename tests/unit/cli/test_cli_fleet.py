@@ -136,9 +136,9 @@ def test_the_critical_limit_of_check_is_no_second_cluster(fleet):
 
 
 OTHERS = (
-    *("failover --yes", "switchover --yes", "restart --yes shop-1-db1", "member drain db3", "config show", "logs"),
-    *("explain", "access list", "access recover --yes", "rotate passwords --yes", "backup list", "web", "inventory"),
-    "generate prometheus",
+    *("failover --yes", "switchover --yes", "restart --yes shop-1-db1", "member drain db3", "config undo", "logs"),
+    *("explain", "access list", "access recover --yes", "rotate passwords --yes", "backup find", "web", "inventory"),
+    *("generate prometheus", "backup list --on shop-1-db1"),
 )
 
 

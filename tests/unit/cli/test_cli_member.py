@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import json
 from typing import Any
 from unittest.mock import MagicMock
@@ -12,8 +13,9 @@ from typer.testing import CliRunner, Result
 
 from raftctl.bootstrap.checks.host_facts import HostFacts
 from raftctl.bootstrap.set_up import PreflightError
+from raftctl.cli.commands import member
 from raftctl.cli.main import app
-from raftctl.errors import RefusedError
+from raftctl.errors import HostError, RefusedError
 from raftctl.inventory.load import load_inventory
 from raftctl.mysql.observe.server_facts import ServerFacts, UserTables
 from raftctl.operations import newcomer
@@ -21,7 +23,15 @@ from raftctl.operations.requests import MemberRequest
 from raftctl.runner.steps import operation
 from tests.support.builders.bootstrap_builders import a_mysql_facts
 from tests.support.builders.fake_controllers import FakeCluster, Reply
-from tests.support.builders.member_facts import gtids, healthy, primary_mysqld, replace
+from tests.support.builders.member_facts import (
+    cluster_state,
+    gtids,
+    healthy,
+    leaderless,
+    primary_mysqld,
+    replace,
+    with_state,
+)
 
 PLAN = ["db3 leaves the sync set", "db3's data is replaced"]
 
@@ -49,6 +59,40 @@ def test_the_list(ready, raftctl):
 def test_dry_run_prints_the_plan(ready, raftctl, change):
     done = raftctl("member", change, "db3", "--dry-run")
     assert (done.returncode, done.stdout.splitlines()) == (0, [f"{n}. {text}" for n, text in enumerate(PLAN, start=1)])
+
+
+def test_rehearse_waits_while_the_host_boots(orders, raftctl):
+    """At first there is no quorum, then db3 is silent, and then it is not in the sync set yet."""
+    well, looks = healthy(), itertools.count()
+    orders.serve(well)
+    out = with_state(well, sync_set=("db1", "db2"))
+    stages = [{"db1": leaderless(well)["db1"]}, {name: out[name] for name in ("db1", "db2")}, out, well]
+    stage = [0]
+
+    def answer(name):
+        if name == "db1":
+            stage[0] = min(next(looks) // 3, len(stages) - 1)
+        return (200, stages[stage[0]][name]) if name in stages[stage[0]] else (503, b"")
+
+    for name, controller in orders.controllers.items():
+        controller.replies["GET /v1/member"] = lambda _, name=name: answer(name)
+    done = raftctl("member", "rehearse", "db3", "--timeout", "5m", "--via", "api", "-o", "json")
+    assert (done.returncode, stage) == (0, [3]), done
+    assert json.loads(done.stdout)["rehearsed"]
+
+
+def test_the_advice_for_a_host_that_was_down_works_after_it_has_left_the_inventory(orders, monkeypatch):
+    def remove():
+        return CliRunner().invoke(app, ["-i", str(orders.inventory), "member", "remove", "db3", "--yes", "-o", "json"])
+
+    orders.serve(healthy(state=cluster_state(data=("db1", "db2"))))
+    address, retire = orders.add_down("db3"), MagicMock(side_effect=[HostError("no route to host"), True])
+    monkeypatch.setattr("raftctl.cli.commands.member.retire", retire)
+    assert member._CLEAN_UP in json.loads(remove().stdout)["notes"][0]
+    orders.hide("db3")
+    assert member._CLEAN_UP in remove().exception.hint
+    orders.place("db3", address)
+    assert (remove().exit_code, retire.call_count, orders.posts()) == (0, 2, [])
 
 
 def test_a_refusal_is_one_line_and_a_hint(ready, raftctl):

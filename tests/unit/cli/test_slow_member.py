@@ -183,7 +183,8 @@ def test_a_slow_primary_checks_a_new_value(orders):
     slow_down(orders.controllers["db1"])
     orders.everyone("POST /v1/variables", (200, {"needs_restart": [], "harms": [], "doubts": []}))
     cluster = open_cluster(selection(orders))
-    VariableChange(cluster, cluster.require_quorum(), state, state.settings.mysqld | {"wait_timeout": "60"}, ()).plan()
+    after = state.settings.mysqld | {"wait_timeout": "60"}
+    VariableChange(cluster, cluster.require_quorum(), state, after, ()).plan(print)
     asked = {name for name, one in orders.controllers.items() if "POST /v1/variables" in dict(one.requests)}
     assert asked == {"db1", "db2", "db3"}
 

@@ -126,10 +126,9 @@ def test_unusable_files(tmp_path, how):
         read(tmp_path, **how)
 
 
-def test_config_set_names_bootstrap(tmp_path):
-    (tmp_path / "i.yaml").write_text(text_of())
+def test_config_set_names_bootstrap():
     with pytest.raises(UsageError) as raised:
-        changed_settings(tmp_path / "i.yaml", "orders", cluster().settings, {"backup.keep": "7d"})
+        changed_settings(cluster(), cluster().settings, {"backup.keep": "7d"})
     assert "`raftctl bootstrap`" in raised.value.hint
 
 

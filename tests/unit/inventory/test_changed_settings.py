@@ -9,7 +9,8 @@ import pytest
 
 from raftctl.cluster.state import Engine, Settings
 from raftctl.errors import UsageError
-from raftctl.inventory.load import as_written, changed_settings
+from raftctl.inventory.load import as_written, changed_settings, load_inventory
+from raftctl.inventory.model import ClusterInventory
 
 INVENTORY = """\
 all:
@@ -30,10 +31,12 @@ def inventory(tmp_path: Path) -> Path:
     return path
 
 
+def orders(path: Path) -> ClusterInventory:
+    return load_inventory(path).cluster()
+
+
 def changed(path: Path, **changes: Any) -> Settings:
-    return changed_settings(
-        path, "orders", RUNNING, {name.replace("__", "."): value for name, value in changes.items()}
-    )
+    return changed_settings(orders(path), RUNNING, {name.replace("__", "."): value for name, value in changes.items()})
 
 
 def test_settings_that_are_not_named_keep_their_running_value(inventory: Path) -> None:
@@ -63,8 +66,8 @@ def test_a_limit_is_set_kept_and_removed(inventory, name, field, right, wrong):
     for text, value in right.items():
         limited = changed(inventory, **{name: text})
         assert getattr(limited, field) == value
-        assert changed_settings(inventory, "orders", limited, {}) == limited
-        assert changed_settings(inventory, "orders", limited, {name: "none"}) == RUNNING
+        assert changed_settings(orders(inventory), limited, {}) == limited
+        assert changed_settings(orders(inventory), limited, {name: "none"}) == RUNNING
     for text in wrong:
         with pytest.raises(UsageError):
             changed(inventory, **{name: text})
@@ -77,8 +80,8 @@ def test_a_limit_is_set_kept_and_removed(inventory, name, field, right, wrong):
 def test_the_witnesss_limit_is_set_shown_kept_and_removed(inventory, text, size, shown):
     limited = changed(inventory, witness__max_log=text)
     assert (limited.witness_max_log, as_written(limited)["witness.max_log"]) == (size, shown)
-    assert changed_settings(inventory, "orders", limited, {}) == limited
-    assert changed_settings(inventory, "orders", limited, {"witness.max_log": "auto"}) == RUNNING
+    assert changed_settings(orders(inventory), limited, {}) == limited
+    assert changed_settings(orders(inventory), limited, {"witness.max_log": "auto"}) == RUNNING
 
 
 @pytest.mark.parametrize("wrong", [20, 0, "0G", "-1G", "20Gb", "none", False, "50%", "4194304T", "0.1B", ["1G"]])
@@ -98,7 +101,7 @@ def test_a_group_has_no_witnesss_log(inventory):
 @pytest.mark.parametrize(("heartbeat", "after"), [(0.3, 0.09), (0.05, 0.05)])
 def test_only_a_default_heartbeat_follows_the_election_timeout(inventory: Path, heartbeat: float, after: float) -> None:
     found = changed_settings(
-        inventory, "orders", Settings(heartbeat_interval=heartbeat), {"raft.election_timeout": "300ms"}
+        orders(inventory), Settings(heartbeat_interval=heartbeat), {"raft.election_timeout": "300ms"}
     )
     assert (found.election_timeout, found.heartbeat_interval) == pytest.approx((0.3, after))
 
@@ -125,7 +128,7 @@ def test_settings_are_shown_as_in_the_inventory(inventory: Path) -> None:
         "vip.address": None,
         "vip.interface": None,
     }
-    assert changed_settings(inventory, "orders", Settings(election_timeout=0.5), written) == RUNNING
+    assert changed_settings(orders(inventory), Settings(election_timeout=0.5), written) == RUNNING
 
 
 def test_a_mysql_group_has_settings_of_its_own(inventory: Path) -> None:
@@ -134,7 +137,7 @@ def test_a_mysql_group_has_settings_of_its_own(inventory: Path) -> None:
     assert (after.group_member_expel_timeout, after.group_consistency) == (30, "AFTER")
     written = as_written(after, Engine.GROUP)
     assert (written["group.member_expel_timeout"], written["group.exit_state_action"]) == (30, "OFFLINE_MODE")
-    assert changed_settings(inventory, "orders", after, written) == after
+    assert changed_settings(orders(inventory), after, written) == after
 
 
 @pytest.mark.parametrize(

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from raftctl.bootstrap.existing_cluster import ineffective_settings
+from raftctl.bootstrap.existing_cluster import unapplied_settings
 from raftctl.cluster.state import ClusterState
 from raftctl.errors import UsageError
 from raftctl.inventory.load import as_written, changed_settings, load_inventory
@@ -33,11 +33,11 @@ def test_a_running_cluster_keeps_its_value_until_it_is_set(inventory, has, other
     for written, warnings in (("", 0), (f"when_slow: {other}", 1)):
         cluster = inventory(written)
         running = replace(cluster.settings, when_slow=has)
-        assert len(ineffective_settings(cluster, ClusterState(settings=running, members=cluster.members()))) == warnings
-        assert changed_settings(cluster.path, "orders", running, {"failover.cooldown": "5s"}).when_slow == has
-        changed = changed_settings(cluster.path, "orders", running, {"failover.when_slow": other})
+        assert len(unapplied_settings(cluster, ClusterState(settings=running, members=cluster.members()))) == warnings
+        assert changed_settings(cluster, running, {"failover.cooldown": "5s"}).when_slow == has
+        changed = changed_settings(cluster, running, {"failover.when_slow": other})
         assert changed.when_slow == other
-        assert changed_settings(cluster.path, "orders", changed, as_written(running, cluster.engine)) == running
+        assert changed_settings(cluster, changed, as_written(running, cluster.engine)) == running
 
 
 def test_the_log_takes_only_a_known_value():

@@ -11,6 +11,7 @@ from raftctl.client.rehearsed import doubts, rehearse_now, require_proof
 from raftctl.cluster.state import ServerCertificate
 from raftctl.errors import RefusedError, UsageError
 from raftctl.reports.facts import PathFailure
+from raftctl.waiting import Deadline
 from tests.support.builders.member_facts import cluster_state, healthy, replace
 
 NAMES = ("db1", "db2", "db3")
@@ -66,17 +67,16 @@ def an_api(state, seconds_ago):
     ("state", "seconds_ago"),
     [(STATE, 5.0), (replace(STATE, sync_set=("db1", "db3")), 0.0), (replace(STATE, locked=("db2",)), 0.0)],
 )
-def test_a_rehearsal_on_request_fails_if_it_is_old_or_the_member_cannot_take_over(monkeypatch, state, seconds_ago):
-    monkeypatch.setattr(rehearsed, "PROOF_SECONDS", 0.0)
+def test_a_rehearsal_on_request_fails_if_it_is_old_or_the_member_cannot_take_over(state, seconds_ago):
     with pytest.raises(RefusedError) as refusal:
-        rehearse_now(an_api(state, seconds_ago), state.members, "db2", print)
+        rehearse_now(an_api(state, seconds_ago), state.members, "db2", print, Deadline(0))
     assert refusal.value.reason == "not-proven"
 
 
 def test_a_rehearsal_on_request_needs_a_member():
-    assert rehearse_now(an_api(STATE, 0.0), STATE.members, "db2", print)
+    assert rehearse_now(an_api(STATE, 0.0), STATE.members, "db2", print, Deadline(0))
     with pytest.raises(UsageError):
-        rehearse_now(an_api(STATE, 0.0), STATE.members, "db9", print)
+        rehearse_now(an_api(STATE, 0.0), STATE.members, "db9", print, Deadline(0))
 
 
 def test_a_trial_of_settings_ends_at_the_member_that_no_rehearsal_proves(monkeypatch):

@@ -8,6 +8,7 @@ import sys
 from pathlib import Path
 from types import SimpleNamespace
 
+from raftctl.bootstrap.checks.startup import Startup
 from raftctl.hosts.local import LocalHost
 from raftctl.operations import restart
 
@@ -24,6 +25,7 @@ def test_a_program_that_a_package_has_replaced_gives_a_warning(tmp_path: Path, m
     monkeypatch.setattr(restart, "reach", lambda _: LocalHost("db2"))
     monkeypatch.setattr(restart, "startup_error", lambda *_: None)
     variables = {"basedir": "/nowhere", "admin_port": "33062", "version": "8.4.3", "socket": "socket"}
+    variables["datadir"] = "/nowhere"
     monkeypatch.setattr(restart.Mysqld, "_variables", lambda *_: variables)
     command = [program, "-uc", LISTEN, "--no-defaults"]
     environment = {"PYTHONHOME": sys.base_prefix, "LD_LIBRARY_PATH": f"{sys.base_prefix}/lib"}
@@ -34,3 +36,15 @@ def test_a_program_that_a_package_has_replaced_gives_a_warning(tmp_path: Path, m
         assert mysqld.check(None, is_down=False) is None
         Path(shutil.copy(program, tmp_path / "new")).replace(program)
         assert "upgrade" in mysqld.check(None, is_down=False)
+
+
+def test_a_name_for_the_relay_log_that_the_restart_will_not_use_gives_a_warning(monkeypatch) -> None:
+    files = {"/etc/my.cnf": b"[mysqld]\nrelay_log = /fast/relay\n", "/etc/zz-raftctl.cnf": b"[mysqld]\nrelay_log = r\n"}
+    monkeypatch.setattr(restart, "located", lambda host: host)
+    monkeypatch.setattr(restart, "reach", lambda _: None)
+    monkeypatch.setattr(restart, "services_of", lambda _: SimpleNamespace(main_pid=lambda *_, **__: 1))
+    monkeypatch.setattr(restart, "startup_error", lambda *_: None)
+    monkeypatch.setattr(restart, "read_startup", lambda *_: Startup(places=tuple(files), files=files))
+    monkeypatch.setattr(restart.Mysqld, "_variables", lambda *_: {"version": "8.4.3", "datadir": "/data/"})
+    mysqld = restart.Mysqld(SimpleNamespace(name="db2", mysql_socket="socket"))
+    assert "/fast/relay" in mysqld.check(None, is_down=False)

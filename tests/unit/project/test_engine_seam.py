@@ -21,7 +21,7 @@ ABOUT_GROUP_REPLICATION = {
     "inventory/group_settings.py",
     "inventory/load.py",
     "inventory/relations.py",
-    "cli/commands/config.py",
+    "cli/commands/config_show.py",
     # adopting a group
     "bootstrap/checks/preflight.py",
     "bootstrap/cluster_plan.py",

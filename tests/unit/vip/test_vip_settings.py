@@ -69,15 +69,14 @@ def test_a_variable_vip_of_another_role_breaks_no_inventory():
     assert parse_inventory(text).cluster().settings.vip_address == ""
 
 
-def test_it_is_changed_removed_and_restored_online(tmp_path):
-    path = tmp_path / "inventory.yaml"
-    path.write_bytes(inventory({"address": "192.0.2.60/24", "interface": "eth9"}))
-    running = changed_settings(path, "orders", some_settings(), {"vip.address": ADDRESS, "vip.interface": "eth1"})
+def test_it_is_changed_removed_and_restored_online():
+    orders = cluster({"address": "192.0.2.60/24", "interface": "eth9"})
+    running = changed_settings(orders, some_settings(), {"vip.address": ADDRESS, "vip.interface": "eth1"})
     assert running == some_settings(vip_address=ADDRESS, vip_interface="eth1")
-    assert changed_settings(path, "orders", running, {"vip.address": "none"}) == some_settings()
-    assert changed_settings(path, "orders", running, {"vip.interface": "none"}) == some_settings(vip_address=ADDRESS)
-    assert changed_settings(path, "orders", running, as_written(some_settings())) == some_settings()
-    assert changed_settings(path, "orders", some_settings(), as_written(running)) == running
+    assert changed_settings(orders, running, {"vip.address": "none"}) == some_settings()
+    assert changed_settings(orders, running, {"vip.interface": "none"}) == some_settings(vip_address=ADDRESS)
+    assert changed_settings(orders, running, as_written(some_settings())) == some_settings()
+    assert changed_settings(orders, some_settings(), as_written(running)) == running
 
 
 @pytest.mark.parametrize(("address", "rejection"), [(ADDRESS, None), ("nonsense", Rejection.INVALID_SETTINGS)])

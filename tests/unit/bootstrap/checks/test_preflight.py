@@ -317,6 +317,18 @@ def test_a_newcomer_is_compared_with_the_members(config: Any) -> None:
     assert results(found) == {"same-table-name-case": Severity.FAIL}
 
 
+def test_the_voters_are_not_counted_among_the_hosts_that_join() -> None:
+    host = msgspec.structs.replace(CLUSTER.hosts[1], role=MemberRole.ASYNC, vote=False)
+    alone, facts = (
+        msgspec.structs.replace(CLUSTER, hosts=(host,)),
+        {"db2": HostFacts(name="db2", mysql=a_mysql_facts(2))},
+    )
+    checks = [
+        {one.check for one in check_cluster(alone, facts, SECRETS, members=whose)} for whose in (Others([]), None)
+    ]
+    assert ["voters" in one for one in checks] == [False, True]
+
+
 @pytest.mark.parametrize(
     ("db2", "shared", "is_member", "expected"),
     [
