@@ -112,7 +112,8 @@ All settings are in the inventory, an Ansible file. This is `inventory.example.y
 default as a comment.
 
 `bootstrap` reads the section `raftctl:` when it creates the cluster. Afterwards the cluster's own log has the settings:
-`raftctl config show` lists them, and [`raftctl config apply`](../operate/operations.md#settings) or `raftctl config set` changes {changeable}.
+`raftctl config show` lists them, and [`raftctl config apply`](../operate/operations.md#settings) or
+`raftctl config set` changes {changeable}.
 With `engine: group`, it also changes {in_group}.
 It sets [MySQL variables](../operate/operations.md#mysql-variables) as `mysqld.NAME`.
 To change `backup`, `publish`, `notify` or `hooks`, edit the inventory and run `bootstrap` again.
@@ -131,7 +132,8 @@ It keeps:
 ## Settings of MySQL
 
 `bootstrap` writes them to the file `zz-raftctl.cnf`, beside your own option files. Do not edit it. mysqld reads it
-last, so it overrides yours. But `server_id` stays if it is unique, and the logs [keep their names](../operate/operations.md#move-the-binary-or-relay-logs).
+last, so it overrides yours. But `server_id` stays if it is unique, and the logs
+[keep their names](../operate/operations.md#move-the-binary-or-relay-logs).
 
 These are only defaults: {defaults}.
 To choose your own value, set it in your option file and run `raftctl bootstrap`, or use `SET PERSIST`.

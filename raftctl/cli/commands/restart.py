@@ -87,9 +87,15 @@ def _unknown(rolling: RollingRestart) -> dict[str, list[str]]:
 
 
 def _say_idle(rolling: RollingRestart, options: Options) -> None:
-    idle = {"restarted": [], "primary": rolling.primary, "before": rolling.primary, "seconds": 0.0, "plan": []}
     where = " on the other members" if rolling.pending_unknown else ""
-    result([f"nothing to do: no setting waits for a restart{where}"], {**idle, **_unknown(rolling)}, options.output)
+    value: dict[str, object] = {
+        "restarted": [],
+        "primary": rolling.primary,
+        "before": rolling.primary,
+        "seconds": 0.0,
+        "plan": [],
+    }
+    result([f"nothing to do: no setting waits for a restart{where}"], {**value, **_unknown(rolling)}, options.output)
 
 
 def _restart(options: Options, names: Sequence[str], *, pending: bool, dry_run: bool, yes: bool) -> None:
