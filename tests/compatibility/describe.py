@@ -304,10 +304,15 @@ def _playbook_variables() -> Iterator[str]:
         yield from (f"playbook {path.name if is_playbook else '*'} {name}" for name in names)
 
 
+_PRINTS = r"\b(emit|result)\(|^def \w*value\("
+
+
 def _printed_objects() -> Iterator[str]:
-    """The JSON objects that commands build in place, without a type: the keys of each, in one line."""
+    """The JSON objects that commands build in place, without a type: the keys of each, in one line.
+
+    They stand in the function that prints them, or in one whose name ends with `value`."""
     for function in _nodes(PACKAGE / "cli"):
-        if isinstance(function, ast.FunctionDef) and re.search(r"\b(emit|result)\(", ast.unparse(function)):
+        if isinstance(function, ast.FunctionDef) and re.search(_PRINTS, ast.unparse(function)):
             assigned = [node for node in ast.walk(function) if isinstance(node, ast.Assign)]
             others = [one.value for one in assigned if ast.unparse(one.targets[0]) in ("body", "ranks", "styles")]
             unprinted = {node for value in others for node in ast.walk(value)}

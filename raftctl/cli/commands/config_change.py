@@ -99,8 +99,8 @@ class SettingsChange:
         is_asked_for = "acknowledge_from" in named or state.settings.acknowledge_from == "memory"
         if settings.acknowledge_from == "disk" and is_asked_for:
             late = wait_until_synced(cluster.api, state, timeout=options.timeout or SYNC_SECONDS)
-        value = {"changed": bool(done), "settings": as_written(settings, state.engine)}
-        value |= {"cluster_version": state.cluster_version, "not_yet_synced": late}
+        after, version = as_written(settings, state.engine), state.cluster_version
+        value = {"changed": bool(done), "settings": after, "cluster_version": version, "not_yet_synced": late}
         lines, fields = self._variables.finish(state.settings_number + (settings != state.settings), options.timeout)
         result(
             done + lines or [UNCHANGED], value | fields | ({"waits_for": missing} if missing else {}), options.output

@@ -47,11 +47,16 @@ class _Found:
         self.variables = config_mysqld.in_force(cluster, state, options) if asks_mysql else {}
 
     def value(self) -> dict[str, Any]:
-        differs = [name for name in self.running if self.running[name] != self.listed[name]]
         pending = {row.name: row.mysql.restart_pending for row in self.now.members if row.mysql}
-        value = {"number": self.state.settings_number, "settings": self.running, "inventory": self.listed}
-        value |= {"differs": differs, "live": self.live, "variables": self.variables}
-        value |= {"restart_pending": {name: one for name, one in pending.items() if one}}
+        value = {
+            "number": self.state.settings_number,
+            "settings": self.running,
+            "inventory": self.listed,
+            "differs": [name for name in self.running if self.running[name] != self.listed[name]],
+            "live": self.live,
+            "variables": self.variables,
+            "restart_pending": {name: one for name, one in pending.items() if one},
+        }
         if self.state.settings.failover_prefer_zone:
             value["switches_back"] = not is_overruled(self.state)
         return value

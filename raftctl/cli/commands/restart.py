@@ -82,7 +82,7 @@ def _doubts(rolling: RollingRestart) -> list[str]:
     return [f"{name} {text}" for name in rolling.pending_unknown]
 
 
-def _unknown(rolling: RollingRestart) -> dict[str, list[str]]:
+def _unknown_value(rolling: RollingRestart) -> dict[str, list[str]]:
     return {"pending_unknown": rolling.pending_unknown} if rolling.pending_unknown else {}
 
 
@@ -95,7 +95,9 @@ def _say_idle(rolling: RollingRestart, options: Options) -> None:
         "seconds": 0.0,
         "plan": [],
     }
-    result([f"nothing to do: no setting waits for a restart{where}"], {**value, **_unknown(rolling)}, options.output)
+    result(
+        [f"nothing to do: no setting waits for a restart{where}"], {**value, **_unknown_value(rolling)}, options.output
+    )
 
 
 def _restart(options: Options, names: Sequence[str], *, pending: bool, dry_run: bool, yes: bool) -> None:
@@ -107,7 +109,7 @@ def _restart(options: Options, names: Sequence[str], *, pending: bool, dry_run: 
             steps = rolling.prepare(names, progress, only_pending=pending)
         for text in _doubts(rolling):
             warn(text)
-        unknown = _unknown(rolling)
+        unknown = _unknown_value(rolling)
         if not steps:
             _say_idle(rolling, options)
             return

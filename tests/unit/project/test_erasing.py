@@ -96,7 +96,7 @@ NO_DATA = {
         "playbooks/tasks/haproxy_beside.yml: Remove the cluster's file",
         "playbooks/tasks/upgrade_member.yml: Remove the wrapper",
         "playbooks/uninstall.yml: Delete raftctl's files",
-        "playbooks/uninstall.yml: Delete the command, unless a package owns it",
+        "playbooks/files/pass_command_on.sh: script",
     ),
     "the controller's state, without the saved transactions and the kept copies": (
         "bootstrap/set_up.py: _remove_controller",
