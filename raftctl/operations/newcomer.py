@@ -300,7 +300,7 @@ def retire(cluster: ClusterInventory, name: str, warn: Callable[[str], None] = l
                 _close_mysqld(host, secrets)
         finally:
             stop_units(host)
-        # Only now: a controller that has not heard of the removal would open it again.
+        # Only now: a controller that has not heard of the removal would open it, and start its applier again.
         return host.has_mysql and _leave_mysqld(host, secrets, warn)
     finally:
         remove_flusher(host)
@@ -310,6 +310,7 @@ def _leave_mysqld(host: InventoryHost, secrets: Secrets, warn: Callable[[str], N
     """Return False if mysqld is down."""
     with contextlib.suppress(ServerGone), log_in(own_endpoint(host, secrets)) as conn:
         stay_offline(conn, timeout=CALL_SECONDS)
+        stop_replica(conn, timeout=CALL_SECONDS)
         try:
             leave_flusher(conn, timeout=CALL_SECONDS)
         except NotApplied as error:
@@ -325,4 +326,3 @@ def _close_mysqld(host: InventoryHost, secrets: Secrets) -> None:
         return  # mysqld is down: after its next start it is read-only and does not replicate
     with conn:
         set_super_read_only(conn, timeout=CALL_SECONDS)
-        stop_replica(conn, timeout=CALL_SECONDS)

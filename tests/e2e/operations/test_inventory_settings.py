@@ -93,7 +93,8 @@ def test_edited_variables_are_applied_and_an_uninstall_gives_them_back(cluster: 
 
 
 def test_a_new_place_for_the_relay_log_is_reported_and_can_be_reached(cluster: Stage) -> None:
-    _, (name, _) = roles(cluster)
+    (_, replicas), leader = roles(cluster), cluster.status().leader
+    name = next(one for one in replicas if one != leader)  # a follower may never hear of its removal
     home = cluster.data_directory(name).parent
     (home / "conf.d" / "dba.cnf").write_text("[mysqld]\nrelay_log = moved-relay\n")
     for command in ("bootstrap", "restart"):
@@ -101,6 +102,7 @@ def test_a_new_place_for_the_relay_log_is_reported_and_can_be_reached(cluster: S
         assert (done.returncode, "relay_log = moved-relay" in done.stdout + done.stderr) == (0, True), done
 
     run(cluster, f"member remove {name} --yes")
+    assert sql(cluster, name, "SELECT @@GLOBAL.offline_mode") == ((1,),)
     own = home / "conf.d" / "zz-raftctl.cnf"
     own.write_text("".join(line for line in own.read_text().splitlines(True) if not line.startswith("relay_log =")))
     sql(cluster, name, "RESET REPLICA ALL")

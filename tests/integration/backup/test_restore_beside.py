@@ -102,6 +102,7 @@ def test_several_clusters_are_listed_beside_one_without_backups(lost, home):
             "raftctl_dir": f"{home}/{name}",
             "raftctl_mysql_socket": f"/{name}",
         }
+        host["raftctl_services"] = f"{home}/{name}/s.sock"  # a sandbox has its own restic
         clusters[name] = {"vars": {"ansible_connection": "local", "raftctl": section}, "hosts": {f"db{number}": host}}
     (home / "inventory.yaml").write_text(json.dumps(inventory))
     first, second = value_of("backup", "list", "-c", "orders,new")
