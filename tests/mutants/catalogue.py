@@ -884,7 +884,7 @@ MUTANTS += [
         "accounts.extend_locks(conn, (),",
         HOSTS,
     ),
-    Mutant("R23: count on a dead member", ABSENCES, "not in away and _works(state, view, m)", "not in away", BUDGET),
+    Mutant("R23: count on a dead member", ABSENCES, "not in away and _counts(state, view, m)", "not in away", BUDGET),
     Mutant(
         "status: ignore lag outside the sync set",
         "status/replication.py",
