@@ -309,9 +309,11 @@ def retire(cluster: ClusterInventory, name: str, warn: Callable[[str], None] = l
 def _leave_mysqld(host: InventoryHost, secrets: Secrets, warn: Callable[[str], None]) -> bool:
     """Return False if mysqld is down."""
     with contextlib.suppress(ServerGone), log_in(own_endpoint(host, secrets)) as conn:
-        stay_offline(conn, timeout=CALL_SECONDS)
-        end_client_sessions(conn, timeout=CALL_SECONDS)  # offline_mode spares those with CONNECTION_ADMIN
-        stop_replica(conn, timeout=CALL_SECONDS)
+        try:
+            stay_offline(conn, timeout=CALL_SECONDS)
+            end_client_sessions(conn, timeout=CALL_SECONDS)  # offline_mode spares those with CONNECTION_ADMIN
+        finally:
+            stop_replica(conn, timeout=CALL_SECONDS)
         try:
             leave_flusher(conn, timeout=CALL_SECONDS)
         except NotApplied as error:

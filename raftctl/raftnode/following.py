@@ -66,7 +66,8 @@ class NameFollower:
             self._silent_since = None
             return False
         if all([await self._is_same_machine(link, proven, host) for host in new]) and self._situation() == before:
-            self.ip.reached(new[0], is_same_machine=True)
+            # A link from the new address itself may be a copy's, so mysqld must not be looked for at the old one.
+            self.ip.reached(new[0], is_same_machine=link.began_at_address or link.host not in new)
             self._silent_since = None
         return True
 

@@ -674,7 +674,6 @@ class IssueCode(enum.StrEnum):
     RESTORED_SERVER = Entry(
         "restored-server",
         meaning="the server of a `restore --into` runs on a member's host. It stays if that member becomes the primary",
-        severity=Severity.INFO,
         is_advisory=True,
         manual="when you have copied what you need, run the command in the line, and delete the directory",
         attention=Attention.LATER,

@@ -13,6 +13,8 @@ from raftctl.controller.watchers.base import Session
 from raftctl.mysql import client_sessions
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.sessions import kill
+from raftctl.mysql.group.plugin import read_view
+from raftctl.planner.local.primary_role import is_elected
 from raftctl.reports.clients import ClientSession, named
 
 logger = logging.getLogger(__name__)
@@ -30,7 +32,7 @@ class WriterCloser:
     """The methods block, so call them from one thread. They raise MySQLError."""
 
     def __init__(self, context: MysqldContext) -> None:
-        self._clock, self._publishes = context.clock, context.publishes
+        self._clock, self._publishes, self._log = context.clock, context.publishes, context.log
         self._session = Session(context, _CALL_SECONDS, _CALL_SECONDS, on_connect=self._connected)
         self._idle = IdleCloser(context.clock)
         self._forget()
@@ -49,7 +51,7 @@ class WriterCloser:
         """Close them at once, whatever they are doing. Return whether there were any."""
         conn = self._session.open()
         threads = client_sessions.lock_holders(conn)
-        holders = sorted(_among(conn, threads, inherited), key=lambda one: threads.index(one.thread))
+        holders = sorted(self._to_close(conn, threads, inherited), key=lambda one: threads.index(one.thread))
         for one in (one for one in holders if is_wanted()):
             kill(conn, one.id)
         if holders:
@@ -69,7 +71,7 @@ class WriterCloser:
         if (count := client_sessions.count_refusals(conn)) != self._refusals:
             self._writers = dict.fromkeys(client_sessions.refused_threads(conn), self._clock()) | self._writers
             self._refusals = count
-        writers = _among(conn, self._writers, None if self._publishes else inherited)
+        writers = self._to_close(conn, self._writers, None if self._publishes else inherited)
         idle = [one for one in writers if one.busy_seconds is None]
         closed = self._idle.close(conn, idle, is_wanted, after_ping=True)
         for one in writers:
@@ -81,6 +83,13 @@ class WriterCloser:
             logger.info("closed %d sessions that wrote or tried to write to this former primary", len(closed))
         self._writers = {one.thread: self._writers[one.thread] for one in writers if one.id not in closed}
         return bool(closed)
+
+    def _to_close(self, conn: Connection, threads: Collection[int], inherited: Inherited | None) -> list[ClientSession]:
+        """A group makes a member its primary again without the controller, whose last probe does not show that yet."""
+        found = _among(conn, threads, inherited)
+        if found and self._log.state.engine.traits.elects_primary and is_elected(read_view(conn)):
+            return []
+        return found
 
     def still_open(self, inherited: Inherited | None) -> Inherited:
         """Return those of them that have not ended. Sessions are costly to list, so the answer may be a minute old."""

@@ -6,7 +6,7 @@ import time
 from collections.abc import Collection, Sequence
 from typing import Final
 
-from raftctl.cluster.names import REPLICATION_USERS_LIKE
+from raftctl.cluster.names import FENCER_USER, READER_USER, REPLICATION_USERS_LIKE
 from raftctl.mysql import accounts, blockers, fencing
 from raftctl.mysql.account_hosts import AccountHosts
 from raftctl.mysql.connection.client import Connection, Row
@@ -31,6 +31,8 @@ _LONG_RUNNING: Final = f"""{_CLIENTS}
        OR PROCESSLIST_TIME >= %s
           AND THREAD_ID IN (SELECT OWNER_THREAD_ID FROM performance_schema.metadata_locks WHERE OBJECT_TYPE = 'TABLE'))
 """  # noqa: S608 (contains only constants)
+_MAY_HOLD_UP: Final = f"""{_CLIENTS}
+  AND PROCESSLIST_USER NOT IN (%s, %s) AND NOT LEFT(PROCESSLIST_COMMAND, 11) <=> 'Binlog Dump'"""
 _WAITING_CHANGE: Final = """SELECT MAX(THREAD_ID) FROM performance_schema.threads
 WHERE NAME = 'thread/group_rpl/THD_group_action_coordinator' AND PROCESSLIST_STATE LIKE '%transactions to finish'"""
 _NOTICE_SECONDS: Final = 0.2  # MySQL notices the end of the last transaction well within this time
@@ -60,8 +62,11 @@ def waiting_for_unknown(conn: Connection) -> int | None:
 
 
 def end_sessions(conn: Connection, *, timeout: float) -> list[str]:
-    """Kill all clients, whatever they do. Return their accounts. Raises NotVerified after `timeout` seconds."""
-    return _end(conn, conn.query(_CLIENTS, (conn.endpoint.user, REPLICATION_USERS_LIKE), timeout=timeout), timeout)
+    """Kill all clients, whatever they do. Return their accounts. Raises NotVerified after `timeout` seconds.
+
+    A reader of the binary log holds nothing up, so it stays."""
+    spared = (conn.endpoint.user, REPLICATION_USERS_LIKE, FENCER_USER, READER_USER)
+    return _end(conn, conn.query(_MAY_HOLD_UP, spared, timeout=timeout), timeout)
 
 
 def _end(conn: Connection, rows: Sequence[Row], timeout: float) -> list[str]:

@@ -275,13 +275,13 @@ def _wait_for_more(
     durability. To avoid that, wait a moment for the other replicas. Also wait a moment for a requested target,
     for one that will stay, or for one whose zone, older MySQL or smaller backlog matters.
     Wait longer to promote the failed primary again: its fault may last, and no replica could replace it then.
-    Also wait longer for the member that is ready, in a failover that has no other purpose."""
+    The same holds for any but the member that is ready, in a failover that has no other purpose."""
     late = [m for m in state.sync_set if m not in fenced and m != state.previous_primary and view.up(state, m)]
     is_same = made.target == state.previous_primary and not state.target
-    needed = is_same or made.required_acks < state.required_acks or state.target in late
+    is_in_vain = is_same or (state.failover_cause == Cause.PROMOTION_STUCK and made.target != state.target)
+    needed = is_in_vain or made.required_acks < state.required_acks or state.target in late
     needed = needed or _is_avoided(state, made.target)
     needed = needed or any(_is_worth_a_wait(state, view, m, made.target) for m in late)
-    is_in_vain = is_same or (state.failover_cause == Cause.PROMOTION_STUCK and state.target in late)
     if not needed or not late or view.waited_seconds > (SUCCESSOR_SECONDS if is_in_vain else MORE_REPORTERS_SECONDS):
         return None
     return [Refusal(Reason.NOT_FENCED, f"{m} is not fenced yet", m) for m in late]

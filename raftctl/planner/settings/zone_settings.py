@@ -60,8 +60,7 @@ def why_not_in_force(state: ClusterState, reports: Mapping[str, MemberReport]) -
         return "the primary is changing"
     if is_zoned(state) and not (commits_leave_zone(state) and state.unlocked_acknowledgers):
         return f"no replica outside zone {state.members[state.primary].zone} has taken over the acknowledgements"
-    up = {name: report for name, report in reports.items() if standing(state, report) >= Standing.UP}
-    awaited = {name: report for name, report in up.items() if not (report.errant or report.damage)}
+    awaited = _able_to_join(state, reports)
     for name in state.lasting_data_members:
         if name != state.primary and name in awaited and not state.is_to_go(name):
             if name not in state.sync_set or name in state.locked:
@@ -74,3 +73,8 @@ def why_not_in_force(state: ClusterState, reports: Mapping[str, MemberReport]) -
     seen = {name: awaited[name].observation for name in state.acknowledgers if wanted and name in awaited}
     late = [name for name, observed in seen.items() if observed and not observed.semi_sync.replica_status]
     return f"{late[0]} does not acknowledge yet" if late else ""
+
+
+def _able_to_join(state: ClusterState, reports: Mapping[str, MemberReport]) -> dict[str, MemberReport]:
+    up = {name: report for name, report in reports.items() if standing(state, report) >= Standing.UP}
+    return {name: report for name, report in up.items() if not (report.errant or report.damage)}

@@ -134,6 +134,15 @@ def test_in_a_pause_the_ready_member_joins_and_a_person_can_name_it():
     assert request_failover(state, view_of(state, db2=IN_ALTER), target="db1", by="ann").target == "db1"
 
 
+def test_the_second_failover_waits_for_a_late_replica_before_it_promotes_the_slow_primary_again():
+    steady = replace(PROMOTING, phase=Phase.STEADY, sync_set=("db1", "db2", "db3"), locked=())
+    state = applied(steady, c.BeginFailover(based_on=steady.version, cause=c.Cause.PROMOTION_STUCK, target="db1"))
+    view = replace(view_of(state, db2=replace(IN_ALTER, gtid_received=gtids("A:1-105"))), version_seconds=0.1)
+    late = replace(view.members["db3"], report=replace(view.members["db3"].report, fenced_epoch=0))
+    assert decide(state, replace(view, members=view.members | {"db3": late})).command is None
+    assert decide(state, view).command.target == "db1"
+
+
 def test_no_member_joins_in_a_pause_if_that_would_end_a_fast_catch_up():
     state = replace(PROMOTING, paused=Pause(by="ann", reason="", at_ms=0))
     view = view_of(state, db2=AT_WORK, backlog_seconds=120.0)
