@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from unittest import mock
 
 import pytest
 
@@ -71,6 +72,15 @@ async def test_a_connection_from_another_address_counts_only_after_a_long_silenc
     assert await peer.address() == PROVEN
     monkeypatch.setattr(addresses, "MOVE_SECONDS", 0)
     assert await peer.address() == expected
+
+
+@pytest.mark.parametrize("began_at_address", [True, False])
+async def test_a_connection_that_began_at_the_new_address_may_be_a_copys(monkeypatch, began_at_address):
+    monkeypatch.setattr(addresses, "MOVE_SECONDS", 0)
+    peer = Peer(FIRST, {FIRST: REAL}, began_at_address=began_at_address)
+    with mock.patch.object(peer.ip, "reached") as reached:
+        await peer.address()
+    reached.assert_called_once_with(FIRST, is_same_machine=began_at_address)
 
 
 async def test_an_answer_at_the_proven_address_starts_the_wait_again():

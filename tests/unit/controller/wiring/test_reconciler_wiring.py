@@ -18,6 +18,7 @@ from raftctl.controller.mysqld import rebuilder, reconciler
 from raftctl.controller.mysqld.executor import ActionExecutor
 from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.controller.vip.in_controller import VipWatch
+from raftctl.controller.watchers.applications.former_writers import FormerWriters
 from raftctl.controller.watchers.base import Watcher
 from raftctl.controller.watchers.data import emptied, unsynced
 from raftctl.controller.watchers.health import progress
@@ -444,6 +445,15 @@ async def test_a_controller_that_stops_lets_mysqld_sync_its_commits_again(start)
     db2.node.leave()
     await db2.stop()
     assert db2.mysqld.did(do.ResumeFsyncs)
+
+
+@in_virtual_time
+async def test_a_controller_that_stops_looks_for_former_writers_once_more(start):
+    db2 = await start("db2")
+    with mock.patch.object(db2.reconciler.watcher(FormerWriters), "leave") as leave:
+        db2.node.leave()
+        await db2.stop()
+    leave.assert_awaited_once()
 
 
 @in_virtual_time
