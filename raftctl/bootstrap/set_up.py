@@ -30,9 +30,10 @@ from raftctl.controller import kept_files
 from raftctl.controller.watchers.data import emptied
 from raftctl.controller.watchers.health import fitness
 from raftctl.errors import MySQLError, RefusedError
+from raftctl.host_port import join_address
 from raftctl.hosts.reach import reach, services_of
 from raftctl.hosts.services import Unit
-from raftctl.inventory.model import ClusterInventory, InventoryHost, join_address
+from raftctl.inventory.model import ClusterInventory, InventoryHost
 from raftctl.member_files import clone_mark, relaxed_mark
 from raftctl.member_files import config as c
 from raftctl.member_files.config import Secrets

@@ -35,7 +35,7 @@ lazy from raftctl.cli.mishaps import telling_mishaps
 lazy from raftctl.client.credential import expiry_warning, named_grant
 lazy from raftctl.client.lookup import known_clusters
 lazy from raftctl.cluster.state import AccessRole
-lazy from raftctl.inventory.fields import parse_duration
+lazy from raftctl.durations import parse_duration
 lazy from raftctl.inventory.model import FaultyCluster
 
 CommandLineError: Any = typer.BadParameter.__base__  # click's UsageError; its module depends on the typer version

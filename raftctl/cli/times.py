@@ -12,7 +12,7 @@ import typer
 
 from raftctl.cli.confirmation import warn
 from raftctl.errors import UsageError
-lazy from raftctl.inventory.fields import parse_duration
+lazy from raftctl.durations import parse_duration
 
 _TIME: Final = re.compile(
     r"(\d{4}-\d\d-\d\d[T ]\d\d:\d\d(?::\d\d(?:[.,]\d+)?)?) ?(Z|UTC|[+-]\d\d(?::?[0-5]\d)?)?", re.ASCII

@@ -25,6 +25,7 @@ from raftctl import presence, tls
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.cluster.state import Member
 from raftctl.errors import OR_RECOVER, HostError, NoQuorumError, RaftctlError, RefusedError, UsageError, of_member
+from raftctl.host_port import split_address
 from raftctl.migrations.log.filtered_rows import with_only_filtered
 from raftctl.migrations.log.quotes import without_quotes
 from raftctl.waiting import Deadline
@@ -357,12 +358,6 @@ def decode[T](body: bytes, kind: type[T]) -> T:
         return with_only_filtered(without_quotes(from_json(body, kind), body), body)
     except msgspec.MsgspecError as error:
         raise CallError(f"cannot read the answer ({error}). The raftctl versions may differ", sent=True) from None
-
-
-def split_address(address: str) -> tuple[str, int]:
-    """Split `host:port` or `[v6]:port` into host and port."""
-    host, _, port = address.rpartition(":")
-    return host.strip("[]"), int(port)
 
 
 def _left(deadline: Deadline) -> float:

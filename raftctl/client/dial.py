@@ -5,9 +5,10 @@ from __future__ import annotations
 import socket
 from collections.abc import Collection
 
-from raftctl.client.api import ApiClient, Dial, dial_directly, split_address
+from raftctl.client.api import ApiClient, Dial, dial_directly
 from raftctl.cluster.state import Member
 from raftctl.errors import HostError, UsageError
+from raftctl.host_port import split_address
 from raftctl.hosts.reach import reach
 from raftctl.inventory.model import ClusterInventory, ConnectionType
 

@@ -8,11 +8,11 @@ from typing import Final
 
 import msgspec
 
-from raftctl.client.api import split_address
 from raftctl.client.mysql_login import own_endpoint
 from raftctl.cluster.names import READER_USER
 from raftctl.cluster.state import Member, ServerCertificate
 from raftctl.errors import HostError, MySQLError, UsageError
+from raftctl.host_port import split_address
 from raftctl.inventory.model import ClusterInventory
 from raftctl.member_files.config import Secrets, load_secrets
 from raftctl.mysql.connection.certificates import expect

@@ -14,12 +14,12 @@ from typing import Final
 
 from msgspec.structs import asdict, replace
 
-from raftctl.client.api import split_address
 from raftctl.client.credential import FILE, CredentialError, Grant, named_directory, named_grant
 from raftctl.client.known_servers import known_members
 from raftctl.client.selection import CREDENTIALS_VARIABLE, Selection
 from raftctl.cluster.state import DEFAULT_ENGINE, Member, Settings
 from raftctl.errors import UsageError
+from raftctl.host_port import split_address
 from raftctl.hosts.services import CONTROLLER_UNIT, UNIT_DIRECTORY
 from raftctl.inventory import model
 from raftctl.inventory.load import find_inventory, load_with_faults

@@ -73,11 +73,6 @@ def is_address(name: str) -> bool:
     return True
 
 
-def join_address(host: str, port: int) -> str:
-    """Return `host:port`, with brackets around an IPv6 address."""
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
-
-
 # A witness's log (rule R26). The primary's shipper reads the binary log under this UUID and server id.
 SHIPPER_UUID: Final = "72616674-6374-6c00-0000-736869707065"
 SHIPPER_SERVER_ID: Final = 4294967294

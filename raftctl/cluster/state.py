@@ -15,8 +15,9 @@ import msgspec
 
 from raftctl.cluster.comparisons import Comparisons
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.names import SOURCE_CHANNEL_PREFIX, join_address
+from raftctl.cluster.names import SOURCE_CHANNEL_PREFIX
 from raftctl.cluster.source_findings import SourceFindings
+from raftctl.host_port import join_address
 
 
 class MemberRole(enum.StrEnum):

@@ -10,11 +10,11 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from raftctl.client.api import split_address
 from raftctl.cluster.state import Member
 from raftctl.controller.process import clock
 from raftctl.controller.process.tasks import Periodic, in_own_thread
 from raftctl.controller.watchers.health.disk import FULL_BYTES, write_block
+from raftctl.host_port import split_address
 from raftctl.member_files import addresses
 from raftctl.raftnode.addresses import AddressBook, HostAddress
 

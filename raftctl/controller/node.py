@@ -14,7 +14,6 @@ from typing import Any, Final
 
 import msgspec
 
-from raftctl.client.api import split_address
 from raftctl.cluster.commands import AnyCommand
 from raftctl.cluster.names import ADMIN_USER, FENCER_USER
 from raftctl.cluster.request_bodies import PlannedRequest, RebuildRequest
@@ -61,6 +60,7 @@ from raftctl.controller.watchers.sources.history import SourceHistoryWatch
 from raftctl.controller.watchers.sources.passwords import SourceWatch
 from raftctl.controller.witness_log.keeper import LogKeeper
 from raftctl.durable_file import sync_directory
+from raftctl.host_port import split_address
 from raftctl.hosts.services import local_services
 from raftctl.member_files import incarnation, restore_mark
 from raftctl.member_files.addresses import load_addresses

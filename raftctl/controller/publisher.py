@@ -17,12 +17,12 @@ from functools import partial
 from typing import Any, Final
 
 from raftctl.backoff import Backoff
-from raftctl.client.api import split_address
 from raftctl.cluster.state import ClusterState
 from raftctl.controller.coordination.hooks import Hooks, new_run_name
 from raftctl.controller.process import clock
 from raftctl.controller.process.tasks import in_own_thread, wait_for
 from raftctl.errors import UsageError
+from raftctl.host_port import split_address
 from raftctl.hosts.hook_process import ENDED
 from raftctl.inventory.publish_settings import Publishing
 from raftctl.member_files.publish import load_publishing

@@ -10,9 +10,10 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
-from raftctl.cluster.names import is_valid, join_address
+from raftctl.cluster.names import is_valid
 from raftctl.cluster.settings.zones import by_zone
 from raftctl.errors import UsageError
+from raftctl.host_port import join_address
 from raftctl.inventory.model import ClusterInventory
 
 SCRIPT: Final = Path(__file__).with_name("raftctl.lua")

@@ -7,7 +7,8 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
-from raftctl.inventory.fields import Fields, format_duration, is_unset, parse_duration
+from raftctl.durations import format_duration, parse_duration
+from raftctl.inventory.fields import Fields, is_unset
 from raftctl.inventory.model import Backup
 from raftctl.inventory.secret_files import secret_file
 from raftctl.reports.backups import Schedule

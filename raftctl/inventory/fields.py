@@ -16,17 +16,16 @@ import re
 from collections.abc import Callable, Collection, Mapping
 from typing import Any, Final, NoReturn
 
+from raftctl.durations import format_duration, parse_duration
 from raftctl.errors import UsageError
 from raftctl.inventory.yaml_file import Repeated, UnsafeText, VaultText
 from raftctl.text_files import NOT_TEXT, SAVE_AS_UTF8
 
-_DURATION = re.compile(r"([0-9]{1,9}(?:\.[0-9]{1,6})?)\s*(ms|s|m|h|d)")
 _WHOLE = re.compile(r"([+-]?[0-9](?:_?[0-9]){0,17})(?:\.0+)?|0x[0-9a-fA-F]{1,15}")
 _SWITCHES = {  # as in Ansible
     **dict.fromkeys(("true", "t", "yes", "y", "on", "1"), True),
     **dict.fromkeys(("false", "f", "no", "n", "off", "0"), False),
 }
-_SECONDS = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0, "d": 86400.0}
 
 
 SETTINGS_HINT = "correct it: docs/reference/settings.md explains all settings"
@@ -74,24 +73,6 @@ def mapping(value: Any, path: tuple[str, ...]) -> Mapping[str, Any]:
         if not isinstance(key, str):
             fault(path, f"the key {key!r} must be text", hint=f"put it in quotes: '{key}'")
     return value
-
-
-def parse_duration(text: str) -> float:
-    """Return the seconds of "100ms", "1s", "1.5s", "2m", "1h" or "14d". Raises ValueError."""
-    match = _DURATION.fullmatch(text.strip())
-    if match is None:
-        raise ValueError(f"{text!r} is not a duration")
-    return round(float(match[1]) * _SECONDS[match[2]], 6)
-
-
-def format_duration(seconds: float) -> str:
-    """Format seconds as `parse_duration` reads them: 0.1 is "100ms", 60 is "1m"."""
-    for unit in ("h", "m", "s"):
-        if seconds >= _SECONDS[unit] and (seconds / _SECONDS[unit]).is_integer():
-            return f"{seconds / _SECONDS[unit]:g}{unit}"
-    if seconds >= 1:
-        return f"{seconds:g}s"
-    return f"{seconds * 1000:g}ms"
 
 
 class Fields:

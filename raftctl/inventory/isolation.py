@@ -7,9 +7,10 @@ from typing import Final, NamedTuple
 
 from raftctl.cluster.names import is_address
 from raftctl.errors import UsageError
+from raftctl.host_port import join_address
 from raftctl.inventory import relations
 from raftctl.inventory.fields import SETTINGS_HINT, error_at
-from raftctl.inventory.model import ClusterInventory, ConnectionType, InventoryHost, join_address
+from raftctl.inventory.model import ClusterInventory, ConnectionType, InventoryHost
 
 _SHARING: Final = "each needs its own raftctl_dir, raftctl_raft_port and raftctl_api_port; see docs/operate/fleet.md"
 _SHARED_HOST: Final = f"if witnesses share a host, {_SHARING}"

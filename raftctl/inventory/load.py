@@ -25,21 +25,13 @@ from raftctl.cluster.settings.timers import ELECTION_TIMEOUT_MIN, HEARTBEAT_INTE
 from raftctl.cluster.settings.variables import PREFIX
 from raftctl.cluster.settings.vip import INTERFACE_NAME, parse_address
 from raftctl.cluster.state import BANDWIDTH_MAX, DEFAULT_ENGINE, GRACE_SECONDS_MAX, Engine, MemberRole, Settings
+from raftctl.durations import format_duration
 from raftctl.errors import UsageError
 from raftctl.inventory import isolation, mistakes, model
 from raftctl.inventory.ansible import is_safe
 from raftctl.inventory.backup_settings import backup_settings, written_backup
 from raftctl.inventory.checksum_settings import checksum_settings
-from raftctl.inventory.fields import (
-    SETTINGS_HINT,
-    Fields,
-    fault,
-    filled,
-    format_duration,
-    is_unset,
-    mapping,
-    suggestion,
-)
+from raftctl.inventory.fields import SETTINGS_HINT, Fields, fault, filled, is_unset, mapping, suggestion
 from raftctl.inventory.group_faults import faults_of_groups
 from raftctl.inventory.group_settings import CHANGEABLE, group_settings, refuse_group_setting
 from raftctl.inventory.groups import FOR_ANCHORS, GroupTree, Origin

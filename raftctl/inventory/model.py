@@ -13,9 +13,9 @@ import msgspec
 
 from raftctl.cluster.events import Severity
 from raftctl.cluster.names import full_name
-from raftctl.cluster.names import join_address as join_address  # noqa: PLC0414 (re-exported)
 from raftctl.cluster.state import DEFAULT_ENGINE, ClusterState, Engine, Member, MemberRole, Settings
 from raftctl.errors import UsageError
+from raftctl.host_port import join_address
 from raftctl.reports.backups import WEEKLY, Schedule
 from raftctl.secret import Secret
 

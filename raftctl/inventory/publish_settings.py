@@ -11,9 +11,11 @@ from typing import Final
 import msgspec
 
 from raftctl.cluster.names import LABEL
+from raftctl.durations import format_duration
 from raftctl.errors import UsageError
-from raftctl.inventory.fields import Fields, format_duration, is_unset, one_of
-from raftctl.inventory.model import Publish, join_address
+from raftctl.host_port import join_address
+from raftctl.inventory.fields import Fields, is_unset, one_of
+from raftctl.inventory.model import Publish
 from raftctl.inventory.secret_files import read_private, secret_file
 from raftctl.secret import Secret
 

@@ -8,9 +8,11 @@ from raftctl.cluster.names import in_account
 from raftctl.cluster.settings.durability import needs_choice, required_acks, why_not_preferable
 from raftctl.cluster.settings.zones import ONE_SPELLING, why_ambiguous, why_unsuitable
 from raftctl.cluster.state import ZONE_DURABILITY, Engine, MemberRole
+from raftctl.durations import format_duration
 from raftctl.errors import UsageError
-from raftctl.inventory.fields import fault, format_duration
-from raftctl.inventory.model import ClusterInventory, ConnectionType, InventoryHost, data_names, join_address
+from raftctl.host_port import join_address
+from raftctl.inventory.fields import fault
+from raftctl.inventory.model import ClusterInventory, ConnectionType, InventoryHost, data_names
 
 
 def check(cluster: ClusterInventory) -> None:

@@ -19,7 +19,7 @@ import msgspec
 
 from raftctl.bootstrap.existing_cluster import check_passwords_in_use
 from raftctl.bootstrap.on_host import kill_mysqld, run_on_host
-from raftctl.client.api import ApiClient, CallError, split_address
+from raftctl.client.api import ApiClient, CallError
 from raftctl.client.dial import api_of
 from raftctl.client.known_servers import revoked_here, with_known_ports
 from raftctl.client.mysql_login import log_in, own_endpoint
@@ -30,6 +30,7 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Engine, Member
 from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.errors import HostError, MySQLError, NoQuorumError, RefusedError
+from raftctl.host_port import split_address
 from raftctl.hosts.reach import reach, services_of
 from raftctl.hosts.services import Unit
 from raftctl.inventory.model import ClusterInventory, InventoryHost

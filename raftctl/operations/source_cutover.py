@@ -8,10 +8,10 @@ import time
 from collections.abc import Callable
 from typing import Final
 
-from raftctl.client.api import split_address
 from raftctl.client.mysql_login import log_in, own_endpoint
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import RaftctlError, RefusedError
+from raftctl.host_port import split_address
 from raftctl.member_files.config import load_secrets
 from raftctl.mysql.binlog.row_changes import prove
 from raftctl.mysql.sources.differences import listed

@@ -19,7 +19,7 @@ import msgspec
 from raftctl.client.api import read_body
 from raftctl.cluster.names import LABEL, consul_service
 from raftctl.errors import HostError
-from raftctl.inventory.model import join_address
+from raftctl.host_port import join_address
 from raftctl.inventory.publish_settings import ConsulAccess
 from raftctl.publish.base import CALL_SECONDS, Dial, Found, PublishError, reason_of
 from raftctl.reports.publishing import CONSUL, Primary, Stamp

@@ -8,7 +8,8 @@ from collections.abc import Iterable, Mapping
 import msgspec
 
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.names import ADMIN_USER, SHIPPER_UUID, join_address, replication_user
+from raftctl.cluster.names import ADMIN_USER, SHIPPER_UUID, replication_user
+from raftctl.host_port import join_address
 from raftctl.reports.applier_failure import ApplierFailure
 from raftctl.reports.group_view import GroupView
 

@@ -181,7 +181,7 @@ def test_a_switchover_does_not_wait_for_a_long_query(stage: Stage) -> None:
 def test_garbage_on_the_raft_port(stage: Stage) -> None:
     import socket
 
-    from raftctl.client.api import split_address
+    from raftctl.host_port import split_address
 
     before = stage.wait_healthy()
     with stage.writing(patience=30.0) as writer:

@@ -20,11 +20,11 @@ from msgspec.structs import replace
 from raftctl.cli.commands.demo import read_option_file
 from raftctl.cli.confirmation import parse_settings
 from raftctl.cli.options import Options
-from raftctl.client.api import split_address
 from raftctl.client.cluster import Cluster, open_cluster
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import HistoryEntry
 from raftctl.errors import MySQLError, UsageError
+from raftctl.host_port import split_address
 from raftctl.member_files.layout import HostLayout
 from raftctl.mysql.connection.client import Endpoint, connect, unverified_tls
 from raftctl.mysql.connection.errors import ReadOnly

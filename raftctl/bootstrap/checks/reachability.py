@@ -10,9 +10,10 @@ from raftctl.bootstrap.checks.finding import Finding, failure, passed
 from raftctl.bootstrap.checks.host_facts import HostFacts
 from raftctl.bootstrap.checks.script import ask_hosts, run_python
 from raftctl.bootstrap.vip_on_host import in_its_network
+from raftctl.host_port import join_address
 from raftctl.hosts.programs import program_source
 from raftctl.hosts.reach import reach
-from raftctl.inventory.model import ClusterInventory, InventoryHost, join_address
+from raftctl.inventory.model import ClusterInventory, InventoryHost
 from raftctl.member_files.addresses import FILE, stored_addresses
 from raftctl.member_files.layout import HostLayout
 from raftctl.waiting import COMMAND_SECONDS

@@ -23,7 +23,7 @@ lazy from raftctl.client.lookup import cluster_to_recover, require_administrator
 lazy from raftctl.cluster.rules.access import SECONDS_MAX
 lazy from raftctl.cluster.rules.maintenance import utc
 lazy from raftctl.cluster.state import AccessRole, Credential
-lazy from raftctl.inventory.fields import parse_duration
+lazy from raftctl.durations import parse_duration
 lazy from raftctl.inventory.model import ClusterInventory
 lazy from raftctl.operations import access
 lazy from raftctl.operations.access import Granting, listed

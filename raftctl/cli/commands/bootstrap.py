@@ -22,8 +22,8 @@ from raftctl.cli.shipped import SHARE, with_paths
 from raftctl.cli.views.advised import with_selection, wrapped
 from raftctl.cli.views.progress import shown
 from raftctl.cli.views.render import console, emit, line, result, say_where
-from raftctl.controller.process.log_lines import printable
 from raftctl.errors import NoQuorumError, RaftctlError, RefusedError, UsageError
+from raftctl.escaping import printable
 lazy from raftctl.bootstrap.checks.finding import Finding, failure, failures
 lazy from raftctl.bootstrap.checks.host_facts import GATHER_SECONDS
 lazy from raftctl.bootstrap.run import TIMEOUT_SECONDS, BootstrapReport, begin, examine

@@ -18,10 +18,10 @@ from raftctl.cli.options import Options
 from raftctl.cli.views import render
 from raftctl.cli.views import status as status_view
 from raftctl.cli.views.progress import shown
-from raftctl.client.api import split_address
 from raftctl.client.cluster import Cluster, open_cluster
 from raftctl.errors import RaftctlError
 from raftctl.haproxy.configuration import SCRIPT, Proxy, configuration
+from raftctl.host_port import split_address
 from raftctl.mysql.connection.client import Endpoint, unverified_tls
 from raftctl.sandbox.cluster import AnySandbox, Target, open_sandbox
 from raftctl.sandbox.layout import Shape

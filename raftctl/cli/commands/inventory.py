@@ -12,9 +12,10 @@ from raftctl.cli.options import Options, with_options
 from raftctl.cli.views.render import Cell, Column, console, emit, table
 from raftctl.errors import HostError
 lazy from raftctl.client.lookup import selected_in
+lazy from raftctl.host_port import join_address
 lazy from raftctl.hosts.ssh.route import resolve, written_hops
 lazy from raftctl.inventory.load import find_inventory, load_with_faults, written_settings
-lazy from raftctl.inventory.model import ConnectionType, FaultyCluster, InventoryHost, join_address, only_one
+lazy from raftctl.inventory.model import ConnectionType, FaultyCluster, InventoryHost, only_one
 
 _COLUMNS = (
     Column("MEMBER"),

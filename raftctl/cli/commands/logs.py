@@ -19,8 +19,8 @@ from raftctl.cli.times import Since, Until, parse_window, warn_of_future
 from raftctl.cli.views import render
 from raftctl.cli.views.advised import before_command
 from raftctl.cli.views.render import console, emit
-from raftctl.controller.process.log_lines import printable
 from raftctl.errors import HostError, NoQuorumError, UsageError
+from raftctl.escaping import printable
 lazy from raftctl.client.api import in_parallel
 lazy from raftctl.client.lookup import OwnCluster, known_cluster
 lazy from raftctl.hosts.logs import SHOWN_LENGTH_MAX, LogLine, Unseen, Window, read_logs, shortened

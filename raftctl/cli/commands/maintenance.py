@@ -17,7 +17,7 @@ from raftctl.waiting import Deadline
 lazy from raftctl.client.wording import drain_text
 lazy from raftctl.cluster.request_bodies import DrainRequest, PauseRequest, UndrainRequest
 lazy from raftctl.cluster.rules.maintenance import SECONDS_MAX
-lazy from raftctl.inventory.fields import format_duration, parse_duration
+lazy from raftctl.durations import format_duration, parse_duration
 lazy from raftctl.operations.requests import MemberRequest, Request
 lazy from raftctl.status.model import ClusterStatus, MemberRow
 

@@ -23,7 +23,7 @@ from raftctl.client.selection import CREDENTIALS_VARIABLE
 from raftctl.errors import UsageError
 lazy from raftctl.cli.commands.demo import run
 lazy from raftctl.client.waiting import on_all
-lazy from raftctl.inventory.fields import parse_duration
+lazy from raftctl.durations import parse_duration
 lazy from raftctl.sandbox.base import Target
 lazy from raftctl.sandbox.cluster import AnySandbox, exclusive, open_sandbox
 lazy from raftctl.sandbox.dba_files import read_argument

@@ -10,14 +10,14 @@ import math
 from collections.abc import Iterable, Sequence
 
 from raftctl.client.wording import backup_text, source_text, zones_text
-from raftctl.controller.process.log_lines import printable
 from raftctl.errors import UsageError
+from raftctl.escaping import printable
 from raftctl.reports.facts import MySQLState
 from raftctl.status import advice
 from raftctl.status.entry import Topic
 from raftctl.status.model import ClusterStatus, Issue, IssueCode, MemberRow
 from raftctl.status.waiting import belongs_to
-lazy from raftctl.inventory.fields import parse_duration
+lazy from raftctl.durations import parse_duration
 
 TEXTS_MAX = 3  # problems to list at most, because an alert shows only one line
 _BROAD = (Topic.ALL, Topic.AVAILABILITY)

@@ -24,8 +24,8 @@ lazy from rich.text import Text
 from raftctl.cli.app import Output
 from raftctl.cli.shipped import locations, with_paths
 from raftctl.cli.views.advised import before_command, has_command, with_selection, wrapped
-from raftctl.controller.process.log_lines import printable
 from raftctl.errors import RaftctlError, RefusedError
+from raftctl.escaping import printable
 lazy from raftctl.cluster.codec import to_json, to_plain
 
 _GAP = 2  # blanks between columns

@@ -11,11 +11,11 @@ import ssl
 from collections.abc import AsyncIterator, Collection
 from typing import Final
 
-from raftctl.client.api import split_address
 from raftctl.cluster.settings.vip import IPAddress
 from raftctl.controller.api.http_server import web
 from raftctl.controller.process.log_lines import STRANGERS
 from raftctl.errors import RaftctlError
+from raftctl.host_port import split_address
 from raftctl.listener import Listener, listen_ahead_at, listen_at
 from raftctl.tls import Subject, peer_subject
 

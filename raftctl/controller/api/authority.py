@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from raftctl.cluster.rules.access import author
 from raftctl.cluster.state import Credential, Member
-from raftctl.controller.process.log_lines import printable
+from raftctl.escaping import printable
 from raftctl.status.catalogue import without_commands
 from raftctl.tls import ADMINISTRATOR, Subject
 

@@ -16,7 +16,7 @@ from raftctl.cluster.codec import to_json
 from raftctl.cluster.state import ClusterState
 from raftctl.controller.api.http_server import web
 from raftctl.controller.node import Node
-from raftctl.inventory.fields import parse_duration
+from raftctl.durations import parse_duration
 from raftctl.listener import PLACES, PLACES_RESERVED, network
 from raftctl.planner.engines import rules_for
 from raftctl.planner.evidence.trust import READERS_LAG_SECONDS, Use, distrust

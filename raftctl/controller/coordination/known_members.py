@@ -25,13 +25,14 @@ from typing import Final
 
 import msgspec
 
-from raftctl.client.api import ApiClient, CallError, split_address
+from raftctl.client.api import ApiClient, CallError
 from raftctl.cluster.codec import to_json
 from raftctl.cluster.rules.membership import what_is_wrong
 from raftctl.cluster.state import ClusterState, Member
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.process.tasks import rest
 from raftctl.formats import from_stored
+from raftctl.host_port import split_address
 from raftctl.member_files.state_file import StateFile
 from raftctl.raftnode.raft_node import RaftNode
 from raftctl.raftnode.transport import Address

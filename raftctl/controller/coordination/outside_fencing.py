@@ -14,7 +14,6 @@ import logging
 from collections.abc import Awaitable, Callable, Collection
 from typing import Final
 
-from raftctl.client.api import split_address
 from raftctl.cluster.commands import Cause
 from raftctl.cluster.events import Event
 from raftctl.cluster.names import FENCER_USER
@@ -24,6 +23,7 @@ from raftctl.controller.coordination.hooks import Hooks
 from raftctl.controller.fencing import SOURCES_SECONDS
 from raftctl.controller.process.tasks import start_task
 from raftctl.errors import MySQLError
+from raftctl.host_port import split_address
 from raftctl.mysql import fencing
 from raftctl.mysql.connection.certificates import expect
 from raftctl.mysql.connection.client import Endpoint, Password, connect

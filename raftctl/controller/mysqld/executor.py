@@ -14,7 +14,6 @@ from typing import Final
 import msgspec
 
 from raftctl import presence
-from raftctl.client.api import split_address
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.names import ADMIN_USER
 from raftctl.cluster.settings.durability import can_do_without_a_replica
@@ -31,6 +30,7 @@ from raftctl.controller.watchers.data.unsynced import UnsyncedRelayLog
 from raftctl.controller.watchers.replication.rehearsals import local_users
 from raftctl.controller.watchers.replication.server_certificates import AuthorityFiles, authority_name
 from raftctl.errors import MySQLError
+from raftctl.host_port import split_address
 from raftctl.hosts.held_process import StillExiting
 from raftctl.hosts.services import Unit
 from raftctl.member_files import clone_mark

@@ -14,13 +14,14 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.names import FENCER_USER, join_address
+from raftctl.cluster.names import FENCER_USER
 from raftctl.cluster.rules.group import name_of_group
 from raftctl.cluster.state import Engine
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.controller.watchers.replication.server_certificates import AuthorityFiles
 from raftctl.errors import MySQLError
+from raftctl.host_port import join_address
 from raftctl.member_files.state_file import StateFile
 from raftctl.migrations.files import may_have_unrecorded_groups
 from raftctl.mysql import fencing

@@ -6,9 +6,9 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from raftctl.client.api import split_address
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.errors import MySQLError
+from raftctl.host_port import split_address
 from raftctl.planner.local.memory import ProbeResult
 from raftctl.raftnode.addresses import HostAddress
 

@@ -39,8 +39,8 @@ from raftctl.controller.mysqld_unit.pre_start_protocol import (
     Starts,
 )
 from raftctl.controller.mysqld_unit.start_limit import StartLimit
-from raftctl.controller.process.log_lines import printable
 from raftctl.errors import HostError
+from raftctl.escaping import printable
 from raftctl.member_files import clone_mark, config
 from raftctl.mysql import data_directory
 from raftctl.mysql.binlog import unacknowledged

@@ -14,6 +14,8 @@ import threading
 import time
 from typing import Any, Final
 
+from raftctl.escaping import printable
+
 STRANGERS: Final = "raftctl.strangers"  # the logger for messages that any client can cause
 STRANGERS_LINES_MAX: Final = 20  # in STRANGERS_SECONDS; further lines are only counted
 STRANGERS_SECONDS: Final = 60.0
@@ -105,13 +107,6 @@ class OneLine(logging.Formatter):
 
     def formatException(self, ei: Any) -> str:  # noqa: N802
         return "\n".join(f"    {printable(line)}" for line in super().formatException(ei).split("\n"))
-
-
-def printable(text: str) -> str:
-    """Escape line breaks, control and invisible characters as Python does."""
-    if text.isprintable():
-        return text
-    return "".join(c if c.isprintable() else c.encode("unicode_escape").decode() for c in text)
 
 
 def _write(line: str) -> None:

@@ -8,7 +8,6 @@ import logging
 import math
 from typing import Final
 
-from raftctl.client.api import split_address
 from raftctl.cluster.settings.vip import Claim, Vip, parse_address
 from raftctl.cluster.state import Engine, MemberRole, Phase
 from raftctl.controller.process.tasks import in_own_thread, wait_for
@@ -16,6 +15,7 @@ from raftctl.controller.vip.files import Note, VipFiles
 from raftctl.controller.vip.holder import Holder
 from raftctl.controller.watchers.base import Watcher
 from raftctl.controller.watchers.replication.failsafe import FailsafeWatch
+from raftctl.host_port import split_address
 from raftctl.hosts.syn_hold import SynHold
 from raftctl.hosts.vip_survey import obstacles
 from raftctl.planner.local.vip import OwnPlace, claim_of

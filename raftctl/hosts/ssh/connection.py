@@ -14,10 +14,11 @@ import msgspec
 import paramiko
 
 from raftctl.errors import HostError
+from raftctl.host_port import join_address
 from raftctl.hosts.ssh.identities import identities
 from raftctl.hosts.ssh.known_hosts import KnownHost
 from raftctl.hosts.ssh.route import Route, resolve, written_hops
-from raftctl.inventory.model import SSHAccess, join_address
+from raftctl.inventory.model import SSHAccess
 from raftctl.waiting import ANSWER_SECONDS
 
 CONNECT_SECONDS = 10.0  # for TCP, which the kernel answers even on a slow host

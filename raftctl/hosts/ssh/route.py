@@ -20,7 +20,8 @@ from typing import Final
 import msgspec
 
 from raftctl.errors import HostError
-from raftctl.inventory.model import SSH_PORT, SSHAccess, join_address
+from raftctl.host_port import join_address
+from raftctl.inventory.model import SSH_PORT, SSHAccess
 
 _SECONDS: Final = 30.0
 _DEFAULT_KEYS: Final = ("~/.ssh/id_rsa", "~/.ssh/id_ecdsa", "~/.ssh/id_ed25519")

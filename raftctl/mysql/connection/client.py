@@ -17,8 +17,9 @@ from dataclasses import dataclass, replace
 from itertools import groupby
 from typing import Any, Final
 
-from raftctl.cluster.names import ADMIN_USER, join_address
+from raftctl.cluster.names import ADMIN_USER
 from raftctl.errors import HostError, MySQLError
+from raftctl.host_port import join_address
 from raftctl.mysql.connection import session_settings
 from raftctl.mysql.connection.errors import (
     KIND_BY_CODE,

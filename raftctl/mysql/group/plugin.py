@@ -15,8 +15,9 @@ from typing import Any, Final
 import msgspec
 
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.names import FENCER_USER, join_address
+from raftctl.cluster.names import FENCER_USER
 from raftctl.errors import MySQLError
+from raftctl.host_port import join_address
 from raftctl.mysql.accounts import changing_plugins
 from raftctl.mysql.binlog.events import EMPTY_TRANSACTION
 from raftctl.mysql.connection.client import Connection, Endpoint, Row, connect

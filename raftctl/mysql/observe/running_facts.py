@@ -9,7 +9,7 @@ from typing import Final
 
 import msgspec
 
-from raftctl.cluster.names import join_address
+from raftctl.host_port import join_address
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.observe.server_facts import ServerFacts, bare_facts, filter_texts, split_rules
 from raftctl.mysql.replication.replica import replica_status

@@ -8,9 +8,9 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.names import join_address
 from raftctl.cluster.state import SourceLogin
 from raftctl.errors import MySQLError
+from raftctl.host_port import join_address
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.errors import AccessDenied
 from raftctl.mysql.connection.variables import gtid_executed, gtid_purged

@@ -6,8 +6,8 @@ import pytest
 
 from raftctl.cli.confirmation import parse_settings
 from raftctl.cli.options import Options
-from raftctl.client.api import split_address
 from raftctl.client.cluster import open_cluster
+from raftctl.host_port import split_address
 from raftctl.inventory.load import load_inventory
 from tests.support.backups import sandbox_settings
 from tests.support.hand_made import replicate, sandbox_sql

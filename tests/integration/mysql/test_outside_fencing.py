@@ -14,8 +14,8 @@ from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
 from raftctl.controller.coordination.hooks import Hooks
 from raftctl.controller.coordination.outside_fencing import OutsideFence
+from raftctl.host_port import join_address
 from raftctl.hosts.hook_launcher import HookLauncher
-from raftctl.inventory.model import join_address
 from raftctl.mysql.connection.certificates import read_certificate
 from raftctl.mysql.connection.errors import ConnectionLost
 from raftctl.mysql.observe.probe import observe

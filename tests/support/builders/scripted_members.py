@@ -19,7 +19,7 @@ from raftctl import tls
 from raftctl.bootstrap.credentials.cluster_ca import KeyPair, issue_node
 from raftctl.cluster.codec import to_json
 from raftctl.controller.api.role import Role, RoleAnswer
-from raftctl.inventory.fields import parse_duration
+from raftctl.durations import parse_duration
 from tests.support.builders.api_server import AUTHORITY, NOW, write_pair
 
 HOLD_SECONDS_MAX = 60.0

@@ -15,9 +15,10 @@ import pytest
 
 from raftctl import tls
 from raftctl.bootstrap.credentials.cluster_ca import create_authority, issue_administrator, issue_node
-from raftctl.client.api import ANSWER_BYTES_MAX, ApiClient, CallError, in_parallel, read_body, split_address
+from raftctl.client.api import ANSWER_BYTES_MAX, ApiClient, CallError, in_parallel, read_body
 from raftctl.cluster.state import Member
 from raftctl.errors import NoQuorumError, RaftctlError, RefusedError, UsageError
+from raftctl.host_port import split_address
 from raftctl.waiting import Deadline
 from tests.support.builders.fake_controllers import FakeCluster
 from tests.support.builders.member_facts import member

@@ -10,7 +10,6 @@ import contextlib
 import logging
 from typing import Final, NamedTuple
 
-from raftctl.client.api import split_address
 from raftctl.cluster.events import Event
 from raftctl.cluster.settings.vip import IPAddress, parse_address
 from raftctl.cluster.state import ClusterState
@@ -19,6 +18,7 @@ from raftctl.controller.process.tasks import wait_for
 from raftctl.controller.vip.in_controller import VipWatch
 from raftctl.controller.watchers.base import Watcher
 from raftctl.errors import MySQLError
+from raftctl.host_port import split_address
 from raftctl.hosts import tcp_sockets
 from raftctl.reports import clients
 from raftctl.reports.clients import ClientSession

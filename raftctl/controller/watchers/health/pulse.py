@@ -12,12 +12,12 @@ from typing import Final
 
 import msgspec
 
-from raftctl.client.api import split_address
 from raftctl.controller.mysqld_unit.pre_start_protocol import remembered
 from raftctl.controller.process.tasks import in_own_thread
 from raftctl.controller.watchers.base import Watcher
 from raftctl.controller.watchers.health.disk import DiskWatch
 from raftctl.controller.watchers.health.logins import LoginWatch
+from raftctl.host_port import split_address
 from raftctl.hosts import tcp_sockets
 from raftctl.hosts.held_process import cpu_ns
 from raftctl.mysql.binlog.reader import BinlogError

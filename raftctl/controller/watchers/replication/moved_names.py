@@ -12,10 +12,10 @@ from functools import partial
 from typing import Final
 
 from raftctl.backoff import Backoff
-from raftctl.client.api import split_address
 from raftctl.controller.process.tasks import in_own_thread
 from raftctl.controller.watchers.base import Watcher
 from raftctl.errors import MySQLError
+from raftctl.host_port import split_address
 from raftctl.mysql.accounts import replication_user
 from raftctl.mysql.connection.certificates import trusting
 from raftctl.mysql.connection.client import Endpoint, connect

@@ -16,7 +16,6 @@ from pathlib import Path
 from typing import Final
 
 from raftctl import untrusted_files
-from raftctl.client.api import split_address
 from raftctl.cluster.authorities import usable_authorities
 from raftctl.cluster.names import ADMIN_USER, shortened
 from raftctl.cluster.state import ClusterState, OutsideSource, ServerCertificate
@@ -24,6 +23,7 @@ from raftctl.controller.coordination.messages import ShowCertificate
 from raftctl.controller.mysqld_unit.pre_start_protocol import remembered
 from raftctl.controller.watchers.base import Watcher
 from raftctl.errors import MySQLError
+from raftctl.host_port import split_address
 from raftctl.member_files.config import load, load_secrets
 from raftctl.mysql.accounts import replication_user
 from raftctl.mysql.connection.certificates import authority_file, expect, read_certificate, read_expiry

@@ -7,7 +7,6 @@ from typing import Final
 import msgspec
 
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.names import join_address
 from raftctl.cluster.state import (
     Credential,
     Drain,
@@ -21,6 +20,7 @@ from raftctl.cluster.state import (
     SourceTLS,
     Timers,
 )
+from raftctl.host_port import join_address
 
 FIRST_CLUSTER_VERSION = 2
 TIMERS_VERSION = 3

@@ -10,12 +10,12 @@ from pathlib import Path
 import pytest
 
 from raftctl import tls
-from raftctl.client.api import split_address
 from raftctl.cluster.commands import RevokeAccess
 from raftctl.controller import main
 from raftctl.controller.api import api_port
 from raftctl.controller.api.authority import REASON_LENGTH_MAX
 from raftctl.controller.node import Node
+from raftctl.host_port import split_address
 from raftctl.web.board import Part, parts
 from tests.support.builders.api_server import OPERATOR, api, asking, serving, write_pair
 from tests.support.builders.lone_leader import DEADLINE, credential, grant, lone_leader
