@@ -33,7 +33,7 @@ from raftctl.member_files.backup import load_settings, parse_settings
 from raftctl.member_files.config import load
 from raftctl.member_files.layout import HostLayout
 from raftctl.mysql import copies, full_texts
-from raftctl.reports.backups import Duty, Outcome
+from raftctl.reports.backups import Duty, VerificationResult
 
 logger = logging.getLogger(__name__)
 
@@ -104,7 +104,9 @@ def do_duty(config_file: Path, duty: Duty) -> None:
                 maintenance.maintain(site, link, lambda *_: None)
         except RefusedError as error:
             if error.reason == "damaged" and made and not result:  # so at most one repair follows each scheduled backup
-                found = Verification(history=history, at=link.now(), outcome=Outcome.DAMAGED, why=reason_of(error))
+                found = Verification(
+                    history=history, at=link.now(), outcome=VerificationResult.DAMAGED, why=reason_of(error)
+                )
                 publish(site, link, found)
             raise
 

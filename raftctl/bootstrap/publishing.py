@@ -31,7 +31,7 @@ from raftctl.publish.base import Found, PublishError, Record
 from raftctl.publish.consul_record import resolves
 from raftctl.publish.records import records_of
 from raftctl.reports.facts import MemberFacts
-from raftctl.reports.publishing import CONSUL, PROGRAM, Outcome, Primary, Stamp, Standing, owner_of, standing_of
+from raftctl.reports.publishing import CONSUL, PROGRAM, Primary, RecordState, Stamp, Standing, owner_of, standing_of
 from raftctl.runner.steps import Step
 from raftctl.waiting import ANSWER_SECONDS
 
@@ -220,5 +220,5 @@ def _unpublished(facts: MemberFacts, *, waits_for_records: bool) -> str:
     """A program may run for long, and a server that was down a moment ago has its warning already."""
     if not facts.published:
         return "its controller publishes nothing yet"
-    late = [one for one in facts.published if one.outcome is not Outcome.RIGHT]
+    late = [one for one in facts.published if one.outcome is not RecordState.RIGHT]
     return "; ".join(one.text for one in late if waits_for_records or one.target == PROGRAM)

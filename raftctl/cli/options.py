@@ -31,7 +31,7 @@ from raftctl.cli.app import COMMON, GIVEN_CLUSTERS, Output
 from raftctl.cli.views import advised, render
 from raftctl.client.selection import CREDENTIALS_VARIABLE, Selection, Via
 from raftctl.errors import RaftctlError, UsageError
-lazy from raftctl.cli.mishaps import telling_mishaps
+lazy from raftctl.cli.command_warnings import telling_warnings
 lazy from raftctl.client.credential import expiry_warning, named_grant
 lazy from raftctl.client.lookup import known_clusters
 lazy from raftctl.cluster.state import AccessRole
@@ -165,7 +165,7 @@ def with_options(command: Callable[..., None]) -> Callable[..., None]:
             _warn_of_repeats(name, ctx.meta.get(GIVEN_CLUSTERS, ()))
         if CREDENTIALS_VARIABLE in os.environ and ctx.invoked_subcommand is None:
             _require_role(name, given)
-        with telling_mishaps_of(ctx.obj) if _changes_cluster(name, given) else contextlib.nullcontext():
+        with telling_warnings_of(ctx.obj) if _changes_cluster(name, given) else contextlib.nullcontext():
             command(ctx.obj, **given, **({"ctx": ctx} if "ctx" in declared else {}))
 
     declared = inspect.signature(command, eval_str=True).parameters
@@ -213,9 +213,9 @@ def _changes_cluster(command: str, given: dict[str, Any]) -> bool:
     return given.get("dry_run") is False and command not in _BESIDE_THE_CLUSTER and not given.get("into")
 
 
-def telling_mishaps_of(options: Options) -> contextlib.AbstractContextManager[None]:
+def telling_warnings_of(options: Options) -> contextlib.AbstractContextManager[None]:
     selection = Selection(options.inventory, options.cluster, via=options.via, found=options.found)  # prints no notes
-    return telling_mishaps(selection, timeout=options.timeout)
+    return telling_warnings(selection, timeout=options.timeout)
 
 
 def _require_role(command: str, given: dict[str, Any]) -> None:

@@ -10,9 +10,9 @@ from typing import Final, cast
 from msgspec.structs import replace
 
 from raftctl.client.api import NoCertificatesError
-from raftctl.client.at_once import Outcome, TooLateError, ask_at_once
 from raftctl.client.cluster import SSH_SECONDS, Cluster, open_if_possible, unasked_status
 from raftctl.client.credential import CredentialError
+from raftctl.client.fleet_queries import ClusterAnswer, TooLateError, ask_at_once
 from raftctl.client.lookup import known_clusters
 from raftctl.client.selection import Selection, Via
 from raftctl.errors import UsageError
@@ -56,7 +56,7 @@ class Line:
         self._cluster = cluster
         return cluster.overview(timeout)
 
-    def status(self, outcome: Outcome[ClusterStatus]) -> ClusterStatus:
+    def status(self, outcome: ClusterAnswer[ClusterStatus]) -> ClusterStatus:
         """Return the answer, or else a status from what is known."""
         if outcome.error is None:
             return cast(ClusterStatus, outcome.answer)

@@ -17,10 +17,10 @@ from raftctl.cluster.state import ClusterState
 from raftctl.controller.api.api_port import ApiPort, serving
 from raftctl.controller.api.routes import Api
 from raftctl.controller.credentials import Contexts
-from raftctl.controller.lasting_stop import LastingStop, stop_lasts
 from raftctl.controller.node import Node
 from raftctl.controller.process.log_lines import log_to_stderr
 from raftctl.controller.process.tasks import keep_alive, notify, retried, set_rounds
+from raftctl.controller.shutdown import Shutdown, stop_lasts
 from raftctl.errors import RaftctlError
 from raftctl.hosts.services import CONTROLLER_UNIT, local_services
 from raftctl.inventory.notify_settings import Receivers
@@ -92,7 +92,7 @@ async def _leave(node: Node, config_path: Path) -> None:
     unit = own.controller_unit if isinstance(own.controller_unit, str) else CONTROLLER_UNIT
     services = local_services(socket_path=own.socket, mysqld_unit=own.mysqld_unit, controller_unit=unit)
     lasts = node.started and await stop_lasts(services, layout, config.directory)
-    stop = LastingStop(
+    stop = Shutdown(
         me=node.name,
         state=lambda: node.state,
         raft=node.raft.status,

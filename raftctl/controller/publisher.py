@@ -30,7 +30,7 @@ from raftctl.publish.base import PublishError, Record, TakenError, WrongRecordEr
 from raftctl.publish.records import records_of
 from raftctl.raftnode.addresses import AddressBook, HostAddress
 from raftctl.reports.facts import MemberReport
-from raftctl.reports.publishing import PROGRAM, Outcome, Primary, Publication, Stamp
+from raftctl.reports.publishing import PROGRAM, Primary, Publication, RecordState, Stamp
 
 logger = logging.getLogger(__name__)
 
@@ -98,11 +98,11 @@ class Publisher:
     def facts(self) -> tuple[Publication, ...] | None:
         """Return None without the settings, and no result unless this member is the primary."""
         if self._trouble:
-            return (Publication("", Outcome.WRONG, self._trouble),)
+            return (Publication("", RecordState.WRONG, self._trouble),)
         self.look()
         if self._stamp is None:
             return () if self._titles else None
-        first = Outcome.WRITING if self._is_promoted else Outcome.PENDING
+        first = RecordState.WRITING if self._is_promoted else RecordState.PENDING
         return tuple(
             self._results.get(target) or Publication(target, first, f"{title}: not confirmed for this primary yet")
             for target, title in self._titles.items()
@@ -124,7 +124,7 @@ class Publisher:
                 return self._stamp
             await wait_for(self._wake[target], _LOOK_SECONDS)
 
-    def _note(self, stamp: Stamp, target: str, outcome: Outcome, why: str = "") -> None:
+    def _note(self, stamp: Stamp, target: str, outcome: RecordState, why: str = "") -> None:
         if stamp != self._stamp:
             return
         result = Publication(target, outcome, why and f"{self._titles[target]}: {why}")
@@ -154,15 +154,15 @@ class Publisher:
                 logger.info("%s now leads to %s", record.title, primary.ip)
                 self._writable_at[record.target] = clock.now()
             elif refusal := await self._rehearse(record, primary):
-                self._note(stamp, record.target, Outcome.UNREACHABLE, refusal)
+                self._note(stamp, record.target, RecordState.UNREACHABLE, refusal)
                 return False
         except PublishError as error:
             self._note(stamp, record.target, _outcome_of(error, self._results.get(record.target)), str(error))
             return False
         except Exception as error:  # noqa: BLE001 (a failover must not depend on a library's surprises)
-            self._note(stamp, record.target, Outcome.WRONG, f"{type(error).__name__}: {error}")
+            self._note(stamp, record.target, RecordState.WRONG, f"{type(error).__name__}: {error}")
             return False
-        self._note(stamp, record.target, Outcome.RIGHT)
+        self._note(stamp, record.target, RecordState.RIGHT)
         return True
 
     async def _rehearse(self, record: Record[Any], primary: Primary) -> str:
@@ -241,9 +241,9 @@ class Publisher:
         finally:
             self._running = ""
         if ended.status == 0:
-            self._note(stamp, PROGRAM, Outcome.RIGHT)
+            self._note(stamp, PROGRAM, RecordState.RIGHT)
         elif ended.status != ENDED:
-            self._note(stamp, PROGRAM, Outcome.WRONG, ended.text)
+            self._note(stamp, PROGRAM, RecordState.WRONG, ended.text)
         return ended.status == 0
 
     async def _rest(self, seconds: float, stamp: Stamp, informed: set[str]) -> None:
@@ -261,11 +261,11 @@ class Publisher:
         return {name for name, report in self.reports().items() if report.epoch >= stamp.epoch}
 
 
-def _outcome_of(error: PublishError, before: Publication | None) -> Outcome:
+def _outcome_of(error: PublishError, before: Publication | None) -> RecordState:
     if isinstance(error, TakenError):
-        return Outcome.TAKEN
-    was_right = before is not None and before.outcome in (Outcome.RIGHT, Outcome.UNREACHABLE)
-    return Outcome.UNREACHABLE if was_right and not isinstance(error, WrongRecordError) else Outcome.WRONG
+        return RecordState.TAKEN
+    was_right = before is not None and before.outcome in (RecordState.RIGHT, RecordState.UNREACHABLE)
+    return RecordState.UNREACHABLE if was_right and not isinstance(error, WrongRecordError) else RecordState.WRONG
 
 
 async def _first_address(host: HostAddress) -> str:

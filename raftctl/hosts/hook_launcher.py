@@ -37,7 +37,7 @@ _UNIT_PROPERTIES: Final = (
 _SEE_LOGS: Final = "'raftctl logs' has its output"
 
 
-class Outcome(NamedTuple):
+class HookExit(NamedTuple):
     """How a hook ended, as an exit status and as one line. `began` is False if this host could not even try it.
 
     `output`: the last words of a hook that has failed. They may quote a token or a row, so they are for the host's log,
@@ -60,7 +60,9 @@ class HookLauncher:
     directory: Path
     with_systemd: bool = False
 
-    def run(self, name: str, program: str, variables: Mapping[str, str], seconds: float, *, stdin: str = "") -> Outcome:
+    def run(
+        self, name: str, program: str, variables: Mapping[str, str], seconds: float, *, stdin: str = ""
+    ) -> HookExit:
         """Run `program`, and kill it with its children after `seconds`. Never raises."""
         path = self.directory / name
         search = {} if self.with_systemd else {"PATH": os.environ.get("PATH", os.defpath)}
@@ -81,7 +83,7 @@ class HookLauncher:
             why = f"cannot write in {self.directory}: {error.strerror}"
         else:  # systemd-run also ends when systemd restarts itself, while the hook goes on
             why = done.stderr.decode(errors="replace").strip().partition("\n")[0] or f"exit status {done.status}"
-        return self.collect(name, seconds) or Outcome(hook_process.NO_STATUS, f"cannot run it: {why}", began=False)
+        return self.collect(name, seconds) or HookExit(hook_process.NO_STATUS, f"cannot run it: {why}", began=False)
 
     def end(self, name: str) -> None:
         """Have the run killed, even one that is about to start. Daemons that it has started stay."""
@@ -93,7 +95,7 @@ class HookLauncher:
         """Return the runs that nobody has collected."""
         return sorted({path.name.partition(".")[0] for path in self.directory.glob(f"{prefix}*")})
 
-    def collect(self, name: str, seconds: float) -> Outcome | None:
+    def collect(self, name: str, seconds: float) -> HookExit | None:
         """Wait up to `seconds` for a run to end, and remove its files. Return None if it has left no result."""
         path = self.directory / name
         result = self.directory / (name + hook_process.RESULT_SUFFIX)
@@ -103,7 +105,7 @@ class HookLauncher:
                 retry(lock, BlockingIOError, timeout=seconds, every=_POLL_SECONDS)
             found = json.loads(result.read_bytes())
             text, _, output = found["text"].partition("\n")
-            return Outcome(found["status"], f"{text}; {_SEE_LOGS}" if output else text, output=output)
+            return HookExit(found["status"], f"{text}; {_SEE_LOGS}" if output else text, output=output)
         except OSError, ValueError:
             return None
         finally:

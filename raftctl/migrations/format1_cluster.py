@@ -1,4 +1,4 @@
-"""Migrate a cluster of raftctl 0.1.0. Its controllers are replaced as in `at_once.py`, and its files change meanwhile.
+"""Migrate a cluster of raftctl 0.1.0. `full_restart.py` replaces its controllers, and its files change meanwhile.
 
     1  Check all hosts, and copy the new program beside the old one. The cluster still runs as before.
     2  Stop all controllers. Nobody decides anything any more, and the guards still watch the primary's lease.
@@ -35,8 +35,8 @@ from raftctl.hosts.services import UNIT_DIRECTORY, Unit
 from raftctl.inventory.model import AdminLogin, ClusterInventory, InventoryHost
 from raftctl.member_files.config import Secrets, load_secrets
 from raftctl.migrations import format1_files as files
-from raftctl.migrations.at_once import Restart, stop_controller
 from raftctl.migrations.format1_files import MemberFiles
+from raftctl.migrations.full_restart import Restart, stop_controller
 from raftctl.mysql import accounts, fencing
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.errors import AccessDenied, LockWaitTimeout

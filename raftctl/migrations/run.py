@@ -15,16 +15,16 @@ from raftctl.hosts.reach import reach
 from raftctl.inventory.model import ClusterInventory, InventoryHost
 from raftctl.member_files.config import parse_config, parse_secrets
 from raftctl.member_files.layout import HostLayout
-from raftctl.migrations.at_once import AtOnce
 from raftctl.migrations.format1_cluster import Migration
+from raftctl.migrations.full_restart import FullRestart
 from raftctl.runner.steps import Runner
 
 
 def replacement(
     cluster: ClusterInventory, facts: Mapping[str, HostFacts], members: Mapping[str, Member]
-) -> AtOnce | None:
+) -> FullRestart | None:
     """Return the replacement of the controllers of 1.0.0 to 1.4.0, None if there are none. Changes nothing."""
-    found = AtOnce(cluster, facts, members)
+    found = FullRestart(cluster, facts, members)
     return found if found.versions else None
 
 

@@ -11,8 +11,8 @@ from raftctl.errors import UsageError
 from raftctl.hosts.reach import reach
 from raftctl.inventory.model import ClusterInventory
 from raftctl.migrations import format1_files as files
-from raftctl.migrations.at_once import running_versions
 from raftctl.migrations.format1_cluster import has_old_supervisor
+from raftctl.migrations.full_restart import running_versions
 
 
 def retire_sandbox(cluster: ClusterInventory, power_off: Callable[[], None]) -> None:

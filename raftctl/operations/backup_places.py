@@ -28,7 +28,7 @@ from raftctl.errors import RaftctlError, RefusedError, UsageError, of_member
 from raftctl.inventory.model import ClusterInventory, InventoryHost
 from raftctl.operations.backup_jobs import run_on_member
 from raftctl.planner.backup_duties import Reports, base_candidates, base_member, committed, last_rebuild, newest_summary
-from raftctl.reports.backups import Outcome, Summary
+from raftctl.reports.backups import Summary, VerificationResult
 from raftctl.reports.facts import MemberFacts, MemberReport
 from raftctl.waiting import Deadline
 
@@ -207,7 +207,7 @@ class Places:
         seen = None if self.source else self.look()
         return summary.history if seen and (summary := newest_summary(seen.reports)) else ""
 
-    def report(self, route: Route, outcome: Outcome, why: str = "", *, seconds: float = 0.0) -> None:
+    def report(self, route: Route, outcome: VerificationResult, why: str = "", *, seconds: float = 0.0) -> None:
         """Tell the cluster how a restore of its own history has ended. After a failure, it makes a new base backup."""
         if route.history == self.own_history() and (seen := self.look()):
             result = Verification(

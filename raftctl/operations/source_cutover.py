@@ -15,8 +15,8 @@ from raftctl.host_port import split_address
 from raftctl.member_files.config import load_secrets
 from raftctl.mysql.binlog.row_changes import prove
 from raftctl.mysql.sources.differences import listed
+from raftctl.mysql.sources.environment import compare_environments
 from raftctl.mysql.sources.programs import Findings, ProgramCheck
-from raftctl.mysql.sources.surroundings import compare_surroundings
 from raftctl.mysql.sources.survey import enabling, way_back
 from raftctl.mysql.table_definitions import databases
 from raftctl.operations.source_access import SourceAccess
@@ -51,7 +51,7 @@ class AfterCutover:
 
 class Cutover(SourceChange):
     after: AfterCutover
-    _surroundings: Findings | None = None
+    _environments: Findings | None = None
 
     def prepare(
         self, *, allow_writable: bool, allow_replica: bool, accept_differences: bool, warn: Callable[[str], None]
@@ -127,10 +127,10 @@ class Cutover(SourceChange):
                 found = ProgramCheck(source, here, names).before_cutover()
         except RaftctlError as error:  # with --accept-differences, the controllers alone can cut over
             return Findings(unchecked=[f"triggers, views, routines and events are not checked ({error})"])
-        if self._surroundings is None:  # once is enough, and the applications are waiting
+        if self._environments is None:  # once is enough, and the applications are waiting
             members = {row.name: functools.partial(access.member, row.name) for row in self._now.members if is_up(row)}
-            self._surroundings = compare_surroundings(functools.partial(access.source, primary), members, names)
-        return found.joined(self._surroundings)
+            self._environments = compare_environments(functools.partial(access.source, primary), members, names)
+        return found.joined(self._environments)
 
     def _require_no_writes(self, applied: GTIDSet) -> None:
         """read_only alone proves too little: it stops neither administrators nor replication.

@@ -18,10 +18,10 @@ from raftctl.errors import RaftctlError
 from raftctl.hosts.reach import reach
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.sources.copy_checks import SYSTEM_DATABASES
+from raftctl.mysql.sources.environment import compare_environments
 from raftctl.mysql.sources.login import connect_to_source
 from raftctl.mysql.sources.programs import Findings
 from raftctl.mysql.sources.rehearsal import RefusedDefinition, libraries, summary
-from raftctl.mysql.sources.surroundings import compare_surroundings
 from raftctl.operations.backup_jobs import run_on_member
 from raftctl.operations.source_comparison import followed
 from raftctl.reports.facts import MySQLState
@@ -54,7 +54,7 @@ class MoveJudge:
             found = Findings(unchecked=[f"{text}; {error.hint}" if error.hint else text])
         return found.joined(self._compare(databases))
 
-    def surroundings(self, source: OutsideSource) -> Findings:
+    def environments(self, source: OutsideSource) -> Findings:
         try:
             with self._source() as conn:
                 return self._compare(followed(conn, source))
@@ -65,7 +65,7 @@ class MoveJudge:
         """A member that is down must not stop a move. The cutover compares those that work by then."""
         members = self._cluster.inventory.members()
         names = [row.name for row in self._cluster.status().members if is_up(row) and row.name in members]
-        found = compare_surroundings(self._source, {name: partial(self._member, name) for name in names}, databases)
+        found = compare_environments(self._source, {name: partial(self._member, name) for name in names}, databases)
         if down := [name for name, member in members.items() if member.mysql and name not in names]:
             found.warnings.append(
                 f"{', '.join(down)}: not compared with the source, because mysqld does not work there"

@@ -255,7 +255,7 @@ class Addition(SourceChange):
             lines.append(f"copy {found.tables} tables, about {found.bytes / 1e9:.1f} GB, after a short lock of them")
             compare = Step(self._compare, "comparing the rows", plan=["compare the copy with the source"])
             return [*steps, Step(lambda: self._copy(copier, new), plan=lines), follow, compare]
-        self._weigh([], judge.surroundings(new).joined(doubts), accepts=accept_differences)
+        self._weigh([], judge.environments(new).joined(doubts), accepts=accept_differences)
         return [*steps, follow]
 
     def _pinned(self, new: OutsideSource, old: OutsideSource | None, password: Secret, primary: str) -> SourceLogin:

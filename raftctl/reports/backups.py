@@ -43,7 +43,7 @@ class Schedule(msgspec.Struct, frozen=True):
 WEEKLY: Final = Schedule(7 * 86400.0, 3 * 86400.0 + 7200.0)  # Sunday at 02:00, together with a daily base backup
 
 
-class Outcome(enum.StrEnum):
+class VerificationResult(enum.StrEnum):
     """How a verification has ended. The repository stores these values."""
 
     PASSED = "passed"
@@ -55,11 +55,11 @@ class Outcome(enum.StrEnum):
 
     @property
     def is_failure(self) -> bool:
-        return self not in (Outcome.PASSED, Outcome.SKIPPED)
+        return self not in (VerificationResult.PASSED, VerificationResult.SKIPPED)
 
     @property
     def is_damage(self) -> bool:
-        return self in (Outcome.DAMAGED, Outcome.IRREPARABLE)
+        return self in (VerificationResult.DAMAGED, VerificationResult.IRREPARABLE)
 
 
 class Hazard(enum.StrEnum):
@@ -115,7 +115,7 @@ class Verified(msgspec.Struct, frozen=True, kw_only=True):
     serial: int = 0
     passed_at: float | None = None
     seconds: float | None = None
-    outcome: Outcome = Outcome.PASSED
+    outcome: VerificationResult = VerificationResult.PASSED
     why: str = ""
     is_unfinished: bool = False
     due_at: float | None = None
@@ -127,7 +127,7 @@ class Verified(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def is_owed(self) -> bool:
         """Whether every base backup is followed by a verification, whatever the schedule says."""
-        return self.outcome is not Outcome.PASSED or self.is_unfinished
+        return self.outcome is not VerificationResult.PASSED or self.is_unfinished
 
 
 class BaseOrigin(msgspec.Struct, frozen=True, kw_only=True):

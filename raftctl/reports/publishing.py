@@ -93,7 +93,7 @@ def owner_of(found: Stamp, own: Stamp) -> str:
     return f"a later epoch of this cluster ({found.epoch})"
 
 
-class Outcome(enum.StrEnum):
+class RecordState(enum.StrEnum):
     PENDING = "pending"  # this controller has started on a primary, and not looked yet
     WRITING = "writing"  # the member has just become the primary
     RIGHT = "right"
@@ -103,12 +103,12 @@ class Outcome(enum.StrEnum):
 
     @property
     def is_awaited(self) -> bool:
-        return self in (Outcome.PENDING, Outcome.WRITING)
+        return self in (RecordState.PENDING, RecordState.WRITING)
 
 
 class Publication(msgspec.Struct, frozen=True):
     """What the primary's controller tells of one `target`: DNS, CONSUL or PROGRAM. `text` names it, and the error."""
 
     target: str
-    outcome: Outcome
+    outcome: RecordState
     text: str = ""

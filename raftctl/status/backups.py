@@ -22,7 +22,7 @@ from raftctl.planner.backup_duties import (
     series_of,
     why_unrestorable,
 )
-from raftctl.reports.backups import Outcome, Question, Summary, Verified
+from raftctl.reports.backups import Question, Summary, VerificationResult, Verified
 from raftctl.status.evidence import Evidence
 from raftctl.status.model import BackupRow, Issue, IssueCode
 
@@ -142,11 +142,11 @@ class _Backups:
         if len(set(map(series_of, versions))) > 1:
             text = f"only `restore --into` works while the members run MySQL {' and '.join(versions)}"
             yield Issue(IssueCode.RESTORE_BLOCKED, None, text)
-        if verified.outcome is Outcome.IRREPARABLE:
+        if verified.outcome is VerificationResult.IRREPARABLE:
             yield Issue(IssueCode.REPOSITORY_DAMAGED, None, f"a new base backup cannot be read back: {verified.why}")
         elif verified.outcome.is_failure:
             yield Issue(IssueCode.VERIFICATION_FAILED, None, f"a trial restore has failed: {verified.why}")
-        elif verified.outcome is Outcome.SKIPPED or (
+        elif verified.outcome is VerificationResult.SKIPPED or (
             verified.is_unfinished and not (row.backing_up or row.maintaining)
         ):
             why = verified.why or "its job has ended without a result"

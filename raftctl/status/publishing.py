@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 
 from raftctl.cluster.state import ClusterState
 from raftctl.reports.facts import MemberFacts
-from raftctl.reports.publishing import Outcome
+from raftctl.reports.publishing import RecordState
 from raftctl.status.entry import Case
 from raftctl.status.model import Issue, IssueCode
 
@@ -21,9 +21,9 @@ def publish_issues(state: ClusterState | None, facts: Mapping[str, MemberFacts])
         code = IssueCode.NOT_PUBLISHED if name == state.primary else IssueCode.CANNOT_PUBLISH
         text = "its controller lacks the settings of `publish` that other members have"
         yield Issue(code, name, text, case=Case.NOT_SET_UP)
-    wrong = [one for one in published if one.outcome in (Outcome.WRITING, Outcome.WRONG, Outcome.TAKEN)]
+    wrong = [one for one in published if one.outcome in (RecordState.WRITING, RecordState.WRONG, RecordState.TAKEN)]
     if wrong:
-        case = Case.NAME_TAKEN if any(one.outcome is Outcome.TAKEN for one in wrong) else None
+        case = Case.NAME_TAKEN if any(one.outcome is RecordState.TAKEN for one in wrong) else None
         yield Issue(IssueCode.NOT_PUBLISHED, state.primary, "; ".join(one.text for one in wrong), case=case)
-    if unreachable := [one.text for one in published if one.outcome is Outcome.UNREACHABLE]:
+    if unreachable := [one.text for one in published if one.outcome is RecordState.UNREACHABLE]:
         yield Issue(IssueCode.CANNOT_PUBLISH, state.primary, "; ".join(unreachable))

@@ -799,8 +799,8 @@ MUTANTS += [
         "R23: flee from logins that hang everywhere", LOGINS, "all(unanswered_by(heard, name)", "all(False", HANGING
     ),
 ]
-STOP_PLAN, STOPPING = "planner/primary/controller_stop.py", "controller/lasting_stop.py"
-LASTING, JOBS = "tests/unit/controller/test_lasting_stop.py", "tests/unit/hosts/test_systemd_services.py"
+STOP_PLAN, STOPPING = "planner/primary/controller_stop.py", "controller/shutdown.py"
+LASTING, JOBS = "tests/unit/controller/test_shutdown.py", "tests/unit/hosts/test_systemd_services.py"
 SERVICES = "hosts/services.py"
 MUTANTS += [
     Mutant("R23: hand over in a pause", STOP_PLAN, ":= not_automatic(", ":= None and not_automatic(", LASTING),

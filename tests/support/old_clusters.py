@@ -18,7 +18,7 @@ from raftctl.client.dial import api_of
 from raftctl.errors import MySQLError
 from raftctl.hosts.services import Unit
 from raftctl.migrations import run as migrations
-from raftctl.migrations.at_once import running_versions
+from raftctl.migrations.full_restart import running_versions
 from raftctl.mysql.connection.client import Endpoint, connect
 from raftctl.sandbox import layout
 from raftctl.sandbox.cluster import Target, open_sandbox

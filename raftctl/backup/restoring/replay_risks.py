@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from raftctl.backup.storage.catalog import Catalog, Route, timestamp
 from raftctl.backup.storage.stored import Base, Unrepeatable
-from raftctl.reports.backups import Outcome
+from raftctl.reports.backups import VerificationResult
 
 
 def replay_risks(catalog: Catalog, route: Route, time: float) -> Iterator[str]:
@@ -16,7 +16,7 @@ def replay_risks(catalog: Catalog, route: Route, time: float) -> Iterator[str]:
         yield why
     for verification in catalog.verifications(route.history):
         is_later = (
-            verification.outcome is Outcome.DIFFERENT
+            verification.outcome is VerificationResult.DIFFERENT
             and verification.history == route.history
             and base.at < verification.compared_at
         )

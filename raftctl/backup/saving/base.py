@@ -34,7 +34,7 @@ from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.watching import work_done
 from raftctl.mysql.observe.files import innodb_bytes
 from raftctl.mysql.other_engines.tables import WITH_FILES
-from raftctl.reports.backups import Order, Outcome
+from raftctl.reports.backups import Order, VerificationResult
 from raftctl.waiting import Deadline, Patience, wait_until
 
 logger = logging.getLogger(__name__)
@@ -162,7 +162,7 @@ def _store_or_repair(
 ) -> Base:
     """After damage, repair the repository, and store the copy again while it still exists."""
 
-    def report(outcome: Outcome, error: RepositoryError, *, compared_at: float = 0.0) -> None:
+    def report(outcome: VerificationResult, error: RepositoryError, *, compared_at: float = 0.0) -> None:
         found = Verification(history=base.history, at=link.now(), outcome=outcome, member=base.member)
         verification.publish(site, link, replace(found, why=verification.reason_of(error), compared_at=compared_at))
 
@@ -172,15 +172,15 @@ def _store_or_repair(
         if error.reason != "damaged":
             raise
         if is_repaired:
-            report(Outcome.IRREPARABLE, error, compared_at=base.at)
+            report(VerificationResult.IRREPARABLE, error, compared_at=base.at)
             raise
-        report(Outcome.DAMAGED, error)
+        report(VerificationResult.DAMAGED, error)
     try:
         _repair(site, progress)
         return _store(site, aside, base, progress)
     except RepositoryError as error:
         if error.reason in ("damaged", "irreparable"):
-            report(Outcome.IRREPARABLE, error, compared_at=base.at)
+            report(VerificationResult.IRREPARABLE, error, compared_at=base.at)
         raise
 
 

@@ -30,7 +30,7 @@ from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.version import ServerVersion
 from raftctl.mysql.table_definitions import SYSTEM_SCHEMAS, TableName, definition
 from raftctl.planner.backup_duties import series_of
-from raftctl.reports.backups import Order, Outcome, Verified
+from raftctl.reports.backups import Order, VerificationResult, Verified
 from raftctl.waiting import Deadline, Patience, wait_until
 
 Digests = dict[TableName, tuple[int, str]]  # the number of rows, and their hash
@@ -42,8 +42,8 @@ COMPARISON_SECONDS: Final = 600.0
 _NAMED_TABLES: Final = 10
 _UNREAD: Final = -1  # instead of the number of rows
 _OUTCOMES: Final = {
-    "damaged": Outcome.DAMAGED,
-    **dict.fromkeys(("not-proven", "archive-gap", "job-failed", "unreadable-tables"), Outcome.FAILED),
+    "damaged": VerificationResult.DAMAGED,
+    **dict.fromkeys(("not-proven", "archive-gap", "job-failed", "unreadable-tables"), VerificationResult.FAILED),
 }
 
 
@@ -80,7 +80,9 @@ def route_to(catalog: Catalog, base: Base) -> Route:
     itself = catalog.route(base.history, base.gtids, base_id=base.copy) or Route(base.history, base.gtids, base, ())
     if (route := next(earlier_routes(catalog, itself), None)) is None or any(replay_risks(catalog, route, base.at)):
         return itself
-    is_sound = catalog.last_outcome(route.base) in (None, Outcome.PASSED) and {*route.base.emptied} <= {*base.emptied}
+    is_sound = catalog.last_outcome(route.base) in (None, VerificationResult.PASSED) and {*route.base.emptied} <= {
+        *base.emptied
+    }
     return route if is_sound and _can_restore(base, route.base) else itself
 
 
@@ -92,11 +94,11 @@ def _can_restore(new: Base, earlier: Base) -> bool:
     return opens and len(series) == 1 and (is_same_server or not earlier.needs_keys)
 
 
-def outcome_of(error: Exception) -> Outcome:
+def outcome_of(error: Exception) -> VerificationResult:
     """Tell a fault of the backups from one of the machine that has tried them."""
     if isinstance(error, RefusedError):
-        return _OUTCOMES.get(error.reason, Outcome.SKIPPED)
-    return Outcome.SKIPPED if isinstance(error, OSError) else Outcome.FAILED
+        return _OUTCOMES.get(error.reason, VerificationResult.SKIPPED)
+    return VerificationResult.SKIPPED if isinstance(error, OSError) else VerificationResult.FAILED
 
 
 def reason_of(error: Exception) -> str:
@@ -106,7 +108,9 @@ def reason_of(error: Exception) -> str:
 def verify(site: Site, link: Link, base: Base, expected: Digests, progress: Progress) -> Verification:
     """`base` was just made of this member. Raises RaftctlError only if the result cannot be stored."""
     aside, began = site.aside("base"), time.monotonic()
-    result = Verification(history=base.history, at=0.0, outcome=Outcome.PASSED, member=base.member, compared_at=base.at)
+    result = Verification(
+        history=base.history, at=0.0, outcome=VerificationResult.PASSED, member=base.member, compared_at=base.at
+    )
     result, order = replace(result, server_uuid=base.server_uuid), None
     restored: Digests = {}
     link.tell(is_verifying=True)
@@ -124,7 +128,7 @@ def verify(site: Site, link: Link, base: Base, expected: Digests, progress: Prog
         unread = {name: why for name, (rows, why) in expected.items() if rows == _UNREAD}
         for name, why in unread.items():
             restored[name] = expected[name]
-            result = replace(result, outcome=Outcome.SKIPPED, why=f"cannot read {name}: {why}")
+            result = replace(result, outcome=VerificationResult.SKIPPED, why=f"cannot read {name}: {why}")
         if lost := [
             f"{name}: {why}" for name, (rows, why) in restored.items() if rows == _UNREAD and name not in unread
         ]:
@@ -133,8 +137,8 @@ def verify(site: Site, link: Link, base: Base, expected: Digests, progress: Prog
             more = f", and {len(found) - _NAMED_TABLES} more tables differ" if found[_NAMED_TABLES:] else ""
             why = f"compared with {base.member}, the restored {', '.join(found[:_NAMED_TABLES])}{more}"
             names = sorted(str(name) for name in {*restored, *expected} if restored.get(name) != expected.get(name))
-            result = replace(result, outcome=Outcome.DIFFERENT, why=why, tables=tuple(names[:_NAMED_TABLES]))
-        elif result.outcome is Outcome.PASSED and order.can_be_compared:
+            result = replace(result, outcome=VerificationResult.DIFFERENT, why=why, tables=tuple(names[:_NAMED_TABLES]))
+        elif result.outcome is VerificationResult.PASSED and order.can_be_compared:
             # The replay shows that the member has not changed behind the binary log since the earlier base backup.
             is_proven = order.proven.get(base.server_uuid, 0.0) >= route.base.at
             result = replace(result, awaits=0.0 if is_proven else route.base.at)

@@ -27,7 +27,7 @@ from raftctl.backup.storage.stored import (
 )
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import RefusedError
-from raftctl.reports.backups import Lineage, Order, Outcome, Question, Schedule, Summary, Verified
+from raftctl.reports.backups import Lineage, Order, Question, Schedule, Summary, VerificationResult, Verified
 
 _ABANDONED_SECONDS: Final = 600.0
 _FUTURE_SECONDS: Final = 60.0  # what is dated further ahead was dated by a wrong clock
@@ -84,7 +84,7 @@ class ForeignRepository(RefusedError):
 
 
 def _last_passed(done: list[Verification]) -> Verification | None:
-    return next((one for one in reversed(done) if one.outcome is Outcome.PASSED and not one.awaits), None)
+    return next((one for one in reversed(done) if one.outcome is VerificationResult.PASSED and not one.awaits), None)
 
 
 def _tried_at(bases: Iterable[Base], done: Iterable[Verification], now: float) -> list[float]:
@@ -98,10 +98,10 @@ def _open_troubles(done: list[Verification]) -> list[Verification]:
     A second copy of the same replica does not show that its rows are right. Only the cluster's answer does."""
     troubles: list[Verification] = []
     for verification in done:
-        if verification.outcome is not Outcome.PASSED:
+        if verification.outcome is not VerificationResult.PASSED:
             troubles.append(verification)
         elif verification.compared_at:
-            troubles = [one for one in troubles if verification.awaits and one.outcome is Outcome.DIFFERENT]
+            troubles = [one for one in troubles if verification.awaits and one.outcome is VerificationResult.DIFFERENT]
     return troubles
 
 
@@ -110,7 +110,7 @@ def _is_retried_at_once(troubles: list[Verification]) -> bool:
     if not troubles:
         return False
     *earlier, last = troubles
-    if last.outcome is Outcome.SKIPPED:  # it could not run, and would not now
+    if last.outcome is VerificationResult.SKIPPED:  # it could not run, and would not now
         return False
     is_first_failure = not any(trouble.outcome.is_failure for trouble in earlier)
     came_with_a_new_base = bool(last.compared_at) or last.is_finding
@@ -118,7 +118,7 @@ def _is_retried_at_once(troubles: list[Verification]) -> bool:
 
 
 def _question(trial: Verification) -> Question | None:
-    if trial.tables and trial.outcome is Outcome.DIFFERENT:
+    if trial.tables and trial.outcome is VerificationResult.DIFFERENT:
         return Question(trial.serial, trial.member, trial.compared_at, trial.tables)
     return Question(trial.serial, trial.member, trial.awaits) if trial.awaits else None
 
@@ -369,20 +369,20 @@ class Catalog:
         found.sort(key=lambda verification: (verification.serial, verification.at))
         return list({(one.serial, one.base): one for one in found}.values())  # see `verdicts.py`
 
-    def last_outcome(self, base: Base) -> Outcome | None:
+    def last_outcome(self, base: Base) -> VerificationResult | None:
         """Return how the last restore from this base backup has ended, None if there was none."""
         outcomes = (
             verification.outcome
             for verification in reversed(self.verifications(base.history))
             if verification.base == base.copy
         )
-        return next((outcome for outcome in outcomes if outcome is not Outcome.SKIPPED), None)
+        return next((outcome for outcome in outcomes if outcome is not VerificationResult.SKIPPED), None)
 
     def is_verified(self, base: Base) -> bool:
         outcome, done = self.last_outcome(base), self.verifications(base.history)
         awaits = any(one.awaits and (one.server_uuid, one.compared_at) == (base.server_uuid, base.at) for one in done)
         return not (base.emptied or self.is_wrong(base) or awaits) and (
-            outcome is Outcome.PASSED if outcome else base.is_read_back
+            outcome is VerificationResult.PASSED if outcome else base.is_read_back
         )
 
     def verified(self, history: str, schedule: Schedule | None = None, *, now: float = math.inf) -> Verified:
@@ -403,7 +403,7 @@ class Catalog:
             serial=serial,
             passed_at=passed.at if passed else None,
             seconds=passed.seconds if passed else None,
-            outcome=last.outcome if last else Outcome.PASSED,
+            outcome=last.outcome if last else VerificationResult.PASSED,
             why=last.why if last else "",
             is_unfinished=is_unfinished,
             due_at=due_at,
@@ -525,7 +525,11 @@ class Catalog:
         cutoffs = {name: -math.inf if name in spared else now - keep_seconds for name in self.histories}
         needed = [item for name, cutoff in cutoffs.items() for item in self._needed(name, cutoff)]
         needed += [item for base in needed if isinstance(base, Base) for item in self._with_missed_rows(base)]
-        passed = [it.serial for it in self.verifications(history) if it.compared_at and it.outcome is Outcome.PASSED]
+        passed = [
+            it.serial
+            for it in self.verifications(history)
+            if it.compared_at and it.outcome is VerificationResult.PASSED
+        ]
         kept = {item.copy if isinstance(item, Base) else item.name for item in needed}
         claimed = {base.copy: base for base in self.bases()}
 

@@ -8,7 +8,7 @@ from typing import Final
 import msgspec
 
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.reports.backups import BaseOrigin, Hazard, Lineage, Outcome
+from raftctl.reports.backups import BaseOrigin, Hazard, Lineage, VerificationResult
 from raftctl.reports.clocks import ClockError
 
 USUAL_KEEP_SECONDS: Final = 14 * 86400.0
@@ -174,7 +174,7 @@ class Verification(Stored, frozen=True, kw_only=True, tag="verification"):
     history: str
     serial: int = 0
     at: float
-    outcome: Outcome
+    outcome: VerificationResult
     why: str = ""
     seconds: float = 0.0
     member: str = ""

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from raftctl.backup.storage.catalog import Catalog
 from raftctl.backup.storage.stored import Verification
 from raftctl.cluster.comparisons import WrongData, listed
-from raftctl.reports.backups import Order, Outcome
+from raftctl.reports.backups import Order, VerificationResult
 
 _LATER_SECONDS: Final = 0.001  # of two records about one trial, the later one counts
 
@@ -31,7 +31,7 @@ def verdicts(catalog: Catalog, history: str, order: Order, now: float) -> Iterat
         tables = set(wrong.tables)
         blaming = [one for one in done if tables & set(one.tables) and _covers(wrong, one.server_uuid, one.compared_at)]
         explained = (one for one in blaming if one.outcome.is_failure and tables.issuperset(one.tables))
-        yield from (_amended(one, outcome=Outcome.SKIPPED, why=why) for one in explained)
+        yield from (_amended(one, outcome=VerificationResult.SKIPPED, why=why) for one in explained)
         right_at = _last_right(catalog, history, wrong, blaming)
         for base in catalog.bases(history):
             if _covers(wrong, base.server_uuid, base.at) and base.at > right_at and not catalog.is_wrong(base):
@@ -40,7 +40,7 @@ def verdicts(catalog: Catalog, history: str, order: Order, now: float) -> Iterat
                     history=history,
                     serial=serial,
                     at=now,
-                    outcome=Outcome.DIFFERENT,
+                    outcome=VerificationResult.DIFFERENT,
                     why=f"{why}, and has made the base backup {base.copy[:8]}",
                     member=member,
                     base=base.copy,

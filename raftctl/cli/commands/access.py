@@ -11,9 +11,9 @@ import typer
 
 from raftctl.cli.app import App, Output
 from raftctl.cli.confirmation import DryRun, Yes, approved, warn
-from raftctl.cli.in_turn import Change, Plan, change_in_turn
+from raftctl.cli.fleet import several
+from raftctl.cli.fleet_changes import Change, Plan, change_in_turn
 from raftctl.cli.options import Options, with_options
-from raftctl.cli.several import several
 from raftctl.cli.views.progress import shown
 from raftctl.cli.views.render import Cell, Column, console, result, table
 from raftctl.client.selection import CREDENTIALS_VARIABLE

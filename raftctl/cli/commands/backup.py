@@ -12,8 +12,8 @@ lazy from msgspec.structs import replace
 
 from raftctl.cli.app import App, Output
 from raftctl.cli.confirmation import DryRun, Yes, show_plan, warn
+from raftctl.cli.fleet import ask_each, emit_each, require_all, several
 from raftctl.cli.options import Options, members, with_options
-from raftctl.cli.several import ask_each, emit_each, require_all, several
 from raftctl.cli.times import Since, Until, cluster_time_or_own, parse_window, warn_of_future
 from raftctl.cli.views.progress import shown
 from raftctl.cli.views.render import result
@@ -35,7 +35,7 @@ lazy from raftctl.mysql.binlog.statement_effects import parse_table
 lazy from raftctl.mysql.table_definitions import TableName
 lazy from raftctl.operations.backup_places import Place, Places, name_of
 lazy from raftctl.planner.prediction.estimates import size_text
-lazy from raftctl.reports.backups import Outcome
+lazy from raftctl.reports.backups import VerificationResult
 
 app = App(help="Make, list, search, test and expire backups.\n\nExample: raftctl backup list")
 
@@ -315,7 +315,7 @@ def verify(
         show_plan([*views.plan_lines(plan, name_of(place)), "check all tables, and remove the copy"], options.output)
         return
 
-    def report(outcome: Outcome, why: str = "") -> float:
+    def report(outcome: VerificationResult, why: str = "") -> float:
         seconds = round(time.monotonic() - began, 3)
         try:
             places.report(plan.route, outcome, why, seconds=seconds)
@@ -332,6 +332,6 @@ def verify(
             if outcome.is_damage or (outcome.is_failure and not is_own_fault):
                 report(outcome, reason_of(error))
             raise
-        seconds = report(Outcome.PASSED)
+        seconds = report(VerificationResult.PASSED)
     text = f"restored the state of {views.describe_point(plan)} on {name_of(place)} in {seconds:.0f} s; it is sound"
     result([text], views.plan_value(plan, place) | {"verified": True, "seconds": seconds}, options.output)

@@ -15,9 +15,9 @@ lazy from rich.text import Text
 from raftctl import presence
 from raftctl.cli.app import Output
 from raftctl.cli.confirmation import DryRun, Yes, approved, show_plan
-from raftctl.cli.in_turn import Change, Plan, change_in_turn
+from raftctl.cli.fleet import advising, ask_each, require_all, several
+from raftctl.cli.fleet_changes import Change, Plan, change_in_turn
 from raftctl.cli.options import Options, with_options
-from raftctl.cli.several import advising, ask_each, require_all, several
 from raftctl.cli.shipped import SHARE, with_paths
 from raftctl.cli.views.advised import with_selection, wrapped
 from raftctl.cli.views.progress import shown

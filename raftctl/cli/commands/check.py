@@ -9,8 +9,8 @@ from typing import Annotated, Any, NoReturn
 import typer
 
 from raftctl.cli.app import Command, Output
+from raftctl.cli.fleet import asking
 from raftctl.cli.options import CommandLineError, Options, with_options
-from raftctl.cli.several import asking
 from raftctl.cli.views.render import emit
 from raftctl.errors import RaftctlError, UsageError
 lazy from raftctl.cli.views.nagios import CheckResult, Level, Range, judge, lines

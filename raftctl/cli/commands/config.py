@@ -16,9 +16,9 @@ lazy import yaml
 
 from raftctl.cli.app import App
 from raftctl.cli.confirmation import DryRun, Yes, approved, parse_settings, warn
-from raftctl.cli.in_turn import Change, Plan, change_in_turn
+from raftctl.cli.fleet import several
+from raftctl.cli.fleet_changes import Change, Plan, change_in_turn
 from raftctl.cli.options import Options, with_options
-from raftctl.cli.several import several
 from raftctl.errors import RaftctlError, RefusedError, UsageError
 lazy from raftctl.cli.commands.config_change import UNCHANGED, Choice, SettingsChange, Wanted, read_state
 lazy from raftctl.cli.commands.config_mysqld import show_differences

@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from raftctl.cli.app import Output
 from raftctl.cli.commands import config_mysqld
 from raftctl.cli.commands.config_change import read_state, way_back
+from raftctl.cli.fleet import advising, ask_each, emit_each, require_all
 from raftctl.cli.options import Options
-from raftctl.cli.several import advising, ask_each, emit_each, require_all
 from raftctl.cli.views.render import Cell, Column, console, emit, line, table
 from raftctl.client import wording
 from raftctl.client.cluster import Cluster, open_cluster

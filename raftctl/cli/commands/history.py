@@ -13,8 +13,8 @@ import typer
 lazy from rich.console import RenderableType
 
 from raftctl.cli.app import Output
+from raftctl.cli.fleet import ask_each, require_all, several
 from raftctl.cli.options import Options, with_options
-from raftctl.cli.several import ask_each, require_all, several
 from raftctl.cli.times import Since, Until, cluster_time_or_own, parse_window, warn_of_future
 from raftctl.cli.views import render
 from raftctl.cli.views.render import Cell, Column, table

@@ -11,9 +11,9 @@ from typing import Annotated
 import typer
 
 from raftctl.cli.confirmation import DryRun, Yes, approved, show_plan, warn
-from raftctl.cli.in_turn import Change, Plan, change_in_turn
+from raftctl.cli.fleet import several
+from raftctl.cli.fleet_changes import Change, Plan, change_in_turn
 from raftctl.cli.options import Options, members, with_options
-from raftctl.cli.several import several
 from raftctl.cli.views.progress import shown
 from raftctl.cli.views.render import result
 from raftctl.client.selection import Via

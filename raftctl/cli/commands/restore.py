@@ -32,7 +32,7 @@ lazy from raftctl.mysql.binlog.statement_effects import format_table
 lazy from raftctl.mysql.binlog.statements import Name
 lazy from raftctl.operations.backup_places import Place, Places, name_of
 lazy from raftctl.operations.cluster_restore import ClusterRestore
-lazy from raftctl.reports.backups import Outcome
+lazy from raftctl.reports.backups import VerificationResult
 lazy from raftctl.runner.steps import operation, plan_of
 
 ToTime = Annotated[
@@ -189,7 +189,7 @@ def _beside(
 def _report_damage(places: Places, plan: Plan) -> None:
     with contextlib.suppress(RaftctlError):  # the result of the restore matters more
         why = f"`raftctl restore` could not read the base backup {plan.route.base.copy[:8]}, or the archive after it"
-        places.report(plan.route, Outcome.DAMAGED, why)
+        places.report(plan.route, VerificationResult.DAMAGED, why)
 
 
 def _table_of(places: Places, place: Place, plan: Plan, target: Target) -> Name | None:

@@ -10,8 +10,8 @@ import typer
 lazy from rich.console import RenderableType
 
 from raftctl.cli.app import Output
+from raftctl.cli.fleet import asking
 from raftctl.cli.options import Options, seconds, with_options
-from raftctl.cli.several import asking
 from raftctl.cli.views import render
 lazy from raftctl.cli.views import status as status_view
 lazy from raftctl.cli.views.watch import watch as redraw

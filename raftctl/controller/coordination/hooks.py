@@ -25,7 +25,7 @@ from raftctl.controller.coordination.history import History
 from raftctl.controller.coordination.leader import Leader
 from raftctl.controller.coordination.messages import OperationResult, PlannedSwitchover, refused
 from raftctl.controller.process.tasks import in_own_thread, until, wait_for
-from raftctl.hosts.hook_launcher import RUN_DIRECTORY, SPARE_SECONDS, HookLauncher, Outcome
+from raftctl.hosts.hook_launcher import RUN_DIRECTORY, SPARE_SECONDS, HookExit, HookLauncher
 from raftctl.hosts.hook_process import ENDED
 from raftctl.member_files.config import ControllerConfig
 from raftctl.member_files.state_file import StateFile
@@ -81,7 +81,7 @@ class Hooks:
         name: str = "",
         stdin: str = "",
         is_routine: bool = False,
-    ) -> Outcome:
+    ) -> HookExit:
         """Run the program of `event`, with the variables `about` besides the usual ones. Never raises.
 
         With a `name` from `new_run_name`, one can `end` it, and a later controller can `collect` the result. Cancelling
@@ -103,7 +103,7 @@ class Hooks:
             self.end(name)
             await self.collect(name)
 
-    async def collect(self, name: str) -> Outcome | None:
+    async def collect(self, name: str) -> HookExit | None:
         """Wait for a hook that an earlier controller started. Return None if it has left no result."""
         outcome = await in_own_thread(partial(self.launcher.collect, name, self.timeout + SPARE_SECONDS))
         if outcome is not None and outcome.output:
@@ -248,7 +248,7 @@ class RoleHooks:
         primary = self.state().primary
         return primary if self.is_current() and primary != self.hooks.me else ""
 
-    def _ended(self, outcome: Outcome | None, epoch: int | None = None) -> None:
+    def _ended(self, outcome: HookExit | None, epoch: int | None = None) -> None:
         assert self._record is not None
         record, has_run = self._record, False
         if outcome is not None:

@@ -49,7 +49,7 @@ from raftctl.mysql.observe.files import ServerFiles
 from raftctl.planner.plans import Start, Wait
 
 if TYPE_CHECKING:
-    from raftctl.controller.mysqld_unit.surroundings import Surroundings
+    from raftctl.controller.mysqld_unit.isolation_check import IsolationCheck
 
 POLL_SECONDS: Final = 0.05
 SLOW_POLL_SECONDS: Final = 0.25  # in a wait that may last for days
@@ -64,7 +64,7 @@ _Ask = Callable[[Question], PreStartAnswer]
 
 
 class PreStartCheck:
-    """The check before one start of mysqld. See `StartLimit` for `seconds`, and `Surroundings` for `why_to_wait`."""
+    """The check before one start of mysqld. See `StartLimit` for `seconds`, and `IsolationCheck` for `why_to_wait`."""
 
     def __init__(self, directory: Path, *, seconds: float, why_to_wait: Callable[[bool], str] = lambda _: "") -> None:
         self._directory = directory
@@ -322,10 +322,10 @@ def run(config_path: Path) -> None:
         return
 
     @functools.cache
-    def surroundings() -> Surroundings:
-        from raftctl.controller.mysqld_unit.surroundings import Surroundings
+    def isolation_check() -> IsolationCheck:
+        from raftctl.controller.mysqld_unit.isolation_check import IsolationCheck
 
-        return Surroundings(settings)
+        return IsolationCheck(settings)
 
     try:
         PreStartCheck(
@@ -333,7 +333,7 @@ def run(config_path: Path) -> None:
             seconds=settings.mysql.pre_start_seconds,
             # raftctl may be uninstalled during the wait
             why_to_wait=lambda has_answered: (
-                surroundings().why_to_wait(has_answered) if presence.exists(config_path) else ""
+                isolation_check().why_to_wait(has_answered) if presence.exists(config_path) else ""
             ),
         ).pass_through()
     except OSError as error:

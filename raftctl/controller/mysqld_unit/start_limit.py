@@ -9,7 +9,7 @@ from typing import Final
 
 from raftctl.waiting import Deadline
 
-LOOKS: Final = 4  # at the surroundings, within one time limit
+LOOKS: Final = 4  # at the other hosts, within one time limit
 LOST_CONTROLLERS_MAX: Final = 3
 
 

@@ -16,7 +16,7 @@ from typing import Any, Final, NamedTuple
 from raftctl.cluster.events import Event
 from raftctl.cluster.state import HistoryEntry
 from raftctl.sandbox.base import Target
-from raftctl.status.mishaps import failovers_after
+from raftctl.status.command_warnings import failovers_after
 from raftctl.status.model import Issue, IssueCode
 from tests.chaos.administrator.run import Plan
 from tests.support.programs.receivers import Webhook, a_webhook

@@ -14,7 +14,7 @@ from raftctl.backup.restoring.side_server import RestoreInto, Verify
 from raftctl.backup.saving import base, other_rows
 from raftctl.errors import MySQLError, RefusedError
 from raftctl.mysql.connection import variables
-from raftctl.reports.backups import Outcome
+from raftctl.reports.backups import VerificationResult
 from tests.support.backups import BackedUp, silent
 from tests.support.mysql_members import start_members
 
@@ -68,9 +68,9 @@ def test_rows_that_are_written_without_pause_are_restored_and_compared(one):
     with one.member.root() as conn:
         assert (first.emptied, one.restored(read), one.built.differences) == ((), read(conn), ())
     passed = one.verify()
-    assert (passed.outcome, passed.base) == (Outcome.PASSED, first.copy)
+    assert (passed.outcome, passed.base) == (VerificationResult.PASSED, first.copy)
     one.sql(UNLOGGED, "INSERT INTO t.ARCHIVE VALUES (-1)")
-    assert one.verify().outcome is Outcome.DIFFERENT
+    assert one.verify().outcome is VerificationResult.DIFFERENT
 
 
 def test_ddl_during_the_backup_costs_no_row(one, monkeypatch):
@@ -111,7 +111,7 @@ def test_ddl_without_pause_costs_neither_the_backup_nor_a_row(one):
 def test_a_backup_that_cannot_lock_names_the_tables_and_is_not_verified(one):
     one.sql(*filled("m", "MyISAM"), *filled("a", "ARCHIVE"))
     one.sql(UNLOGGED, "REVOKE LOCK TABLES ON *.* FROM raftctl@localhost")
-    assert one.verify().outcome is Outcome.SKIPPED
+    assert one.verify().outcome is VerificationResult.SKIPPED
     assert one.repository.catalog().bases()[-1].emptied == ("t.a", "t.m")
 
 

@@ -9,7 +9,7 @@ import pytest
 from raftctl.backup.restoring.search import listing_of
 from raftctl.errors import MySQLError, RefusedError
 from raftctl.mysql import copies
-from raftctl.reports.backups import Hazard, Outcome, Schedule
+from raftctl.reports.backups import Hazard, Schedule, VerificationResult
 from tests.support.backups import BackedUp
 from tests.support.mysql_members import start_members
 
@@ -64,7 +64,7 @@ def test_imported_tablespace_is_restorable_from_the_next_base_backup_on(one):
     assert one.plan(time=before.last).route == one.plan(before=imported).route
 
     one.sql("UPDATE t.t SET v = 0")
-    assert one.verify().outcome is Outcome.PASSED
+    assert one.verify().outcome is VerificationResult.PASSED
     one.sql("UPDATE t.u SET v = v + 1")
     found, made = summary(one), one.repository.catalog().bases()[-1]
     assert (found.hazard, found.reaches_back, found.is_base_due(NEVER, time.time())) == (None, made.at, False)

@@ -9,7 +9,7 @@ import pytest
 from raftctl.backup.saving import verification
 from raftctl.backup.storage.restic import RepositoryError
 from raftctl.errors import RefusedError
-from raftctl.reports.backups import Outcome
+from raftctl.reports.backups import VerificationResult
 from tests.support.backups import BackedUp, flip_bits, packs
 from tests.support.mysql_members import start_members
 
@@ -53,11 +53,11 @@ def test_rows_that_the_binary_log_lacks_are_noticed_with_one_copy_on_disk(one):
     one.sql(row.format(2), "UPDATE t.`o``dd` SET j = JSON_SET(j, '$.a', 'b')", "ALTER TABLE t.m DISCARD TABLESPACE")
     copies = set()
     passed = one.verify(lambda *_: copies.add(len(list(one.directory.glob("work/*/data")))))
-    assert (passed.outcome, passed.why, passed.base, copies) == (Outcome.PASSED, "", first.copy, {0, 1})
+    assert (passed.outcome, passed.why, passed.base, copies) == (VerificationResult.PASSED, "", first.copy, {0, 1})
 
     one.sql(UNLOGGED, "UPDATE t.`o``dd` SET f = 0.10000001 WHERE id = 2", "INSERT INTO t.t VALUES (7, 7)")
     found = one.verify()
-    assert (found.outcome, "t.`o``dd`" in found.why, "t.t " in found.why) == (Outcome.DIFFERENT, True, True)
+    assert (found.outcome, "t.`o``dd`" in found.why, "t.t " in found.why) == (VerificationResult.DIFFERENT, True, True)
     assert (
         one.verified().passed_at,
         one.plan().caveats,
@@ -65,7 +65,7 @@ def test_rows_that_the_binary_log_lacks_are_noticed_with_one_copy_on_disk(one):
     ) == (passed.at, (), 1)
 
     one.sql(UNLOGGED, "INSERT INTO t.t VALUES (8, 8)", "SET sql_log_bin = 1", "UPDATE t.t SET v = 9")
-    assert [one.verify().outcome for _ in range(2)] == [Outcome.FAILED, Outcome.PASSED]
+    assert [one.verify().outcome for _ in range(2)] == [VerificationResult.FAILED, VerificationResult.PASSED]
 
 
 def test_restore_takes_an_earlier_base_and_the_next_backup_repairs_the_repository(one):
@@ -79,8 +79,8 @@ def test_restore_takes_an_earlier_base_and_the_next_backup_repairs_the_repositor
     assert failed.value.reason == "damaged"
 
     third = one.back_up()  # restic does not store again what its index has
-    assert (one.restored(noise, base=third.copy), one.verified().outcome) == (written, Outcome.DAMAGED)
-    assert one.verify().outcome is Outcome.PASSED
+    assert (one.restored(noise, base=third.copy), one.verified().outcome) == (written, VerificationResult.DAMAGED)
+    assert one.verify().outcome is VerificationResult.PASSED
 
 
 def test_earlier_base_is_not_taken_across_a_rebuild_and_damage_that_stays_is_reported(one, monkeypatch):
@@ -99,7 +99,7 @@ def test_earlier_base_is_not_taken_across_a_rebuild_and_damage_that_stays_is_rep
     monkeypatch.setattr(one.repository, "repair", lambda: None)
     with pytest.raises(RepositoryError):
         one.back_up()
-    assert (len(one.repository.catalog().bases()), one.verified().outcome) == (2, Outcome.IRREPARABLE)
+    assert (len(one.repository.catalog().bases()), one.verified().outcome) == (2, VerificationResult.IRREPARABLE)
 
 
 @pytest.mark.parametrize("phase", ["reading the copy back", "fetching the base backup"])
@@ -108,5 +108,5 @@ def test_it_gives_way_when_memory_is_short_and_the_base_backup_stays(one, monkey
         if now == phase:
             monkeypatch.setattr(verification, "free_memory_bytes", lambda: 64 << 20)
 
-    assert one.verify(take_memory).outcome is Outcome.SKIPPED
+    assert one.verify(take_memory).outcome is VerificationResult.SKIPPED
     assert (len(one.repository.catalog().bases()), list(one.directory.glob("work/*"))) == (1, [])

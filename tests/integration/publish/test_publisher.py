@@ -18,7 +18,7 @@ from raftctl.inventory.publish_settings import read_publishing
 from raftctl.publish.base import dial_directly, keep
 from raftctl.publish.records import records_of
 from raftctl.raftnode.addresses import AddressBook, HostAddress
-from raftctl.reports.publishing import Outcome, Primary, Stamp
+from raftctl.reports.publishing import Primary, RecordState, Stamp
 from tests.support.programs.consul import consul, rights
 from tests.support.programs.name_servers import ZONE, name_server
 from tests.support.waiting import until
@@ -51,12 +51,12 @@ async def test_a_lost_permission_is_reported_while_the_record_is_still_right(mon
         primary = a_publisher(monkeypatch, settings)
         running = asyncio.create_task(primary.run())
         try:
-            await until(lambda: primary.facts()[0].outcome is Outcome.RIGHT)
+            await until(lambda: primary.facts()[0].outcome is RecordState.RIGHT)
             serial = server.serial()
             with server.refusing_updates():
                 await until(lambda: "refuses" in primary.facts()[0].text)
-                assert primary.facts()[0].outcome is Outcome.UNREACHABLE
-            await until(lambda: primary.facts()[0].outcome is Outcome.RIGHT)
+                assert primary.facts()[0].outcome is RecordState.UNREACHABLE
+            await until(lambda: primary.facts()[0].outcome is RecordState.RIGHT)
             assert (server.records(NAME), server.serial()) == (["192.0.2.1"], serial)
         finally:
             running.cancel()

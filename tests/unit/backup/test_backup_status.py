@@ -17,7 +17,7 @@ from raftctl.cluster.codec import to_json
 from raftctl.cluster.comparisons import Comparisons, Round
 from raftctl.cluster.state import CompletedRebuild, PrimaryChange
 from raftctl.operations.restart_plan import obstacles
-from raftctl.reports.backups import Hazard, JobStatus, Outcome, Question, Verified
+from raftctl.reports.backups import Hazard, JobStatus, Question, VerificationResult, Verified
 from raftctl.reports.facts import MySQLState
 from raftctl.status.entry import Topic
 from raftctl.status.model import Health, IssueCode
@@ -65,8 +65,11 @@ TROUBLED = [
     ("backup-maintenance-failing", {"db3": {"failed": (NOT_MAINTAINED,)}}),
     ("backup-maintenance-failing", {"summary": summary(is_expiry_overdue=True)}),
     ("backup-overdue", {"summary": summary(verified=Verified(due_at=NOW)), "db3": {"failed": (FAILED, FAILED)}}),
-    ("verification-failed", {"summary": summary(verified=Verified(outcome=Outcome.DIFFERENT)), "db3": {"base": RUNS}}),
-    ("verification-skipped", {"summary": summary(verified=Verified(outcome=Outcome.SKIPPED))}),
+    (
+        "verification-failed",
+        {"summary": summary(verified=Verified(outcome=VerificationResult.DIFFERENT)), "db3": {"base": RUNS}},
+    ),
+    ("verification-skipped", {"summary": summary(verified=Verified(outcome=VerificationResult.SKIPPED))}),
     ("verification-skipped", {"summary": summary(verified=Verified(is_unfinished=True))}),
     ("backup-outdated", {"summary": summary(rebuilt=0.0), "last_rebuild": CompletedRebuild("db2", round(1000 * NOW))}),
     ("backup-outdated", {"summary": summary(hazard=Hazard.IMPORT, reaches_back=None, retry_at=NOW + HOUR)}),
@@ -139,7 +142,7 @@ def test_one_cause_is_one_warning_that_holds_nothing_up(code, changes):
 
 
 def test_repository_that_restores_nothing_is_critical_and_holds_nothing_up():
-    now = seen(summary=summary(verified=Verified(outcome=Outcome.IRREPARABLE)))
+    now = seen(summary=summary(verified=Verified(outcome=VerificationResult.IRREPARABLE)))
     assert [judge(now, topic).level for topic in (Topic.ALL, Topic.AVAILABILITY)] == [Level.CRITICAL, Level.OK]
     assert (codes(now), obstacles(now, ["db3"])) == (["repository-damaged"], [])
 

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from raftctl.backup.storage.expiry import clearance
 from raftctl.backup.storage.stored import Verification
 from raftctl.backup.storage.tags import from_tags, tags_of
-from raftctl.reports.backups import Outcome, Schedule
+from raftctl.reports.backups import Schedule, VerificationResult
 from raftctl.status.model import IssueCode
 from tests.support.builders.backup_life import DAY, Life
 from tests.support.builders.backup_reports import HOUR, summary, with_backups
@@ -59,7 +59,7 @@ def test_an_earlier_base_that_cannot_give_the_rows_is_passed_over(life, trouble)
     if trouble == "gap":
         life.forget(between)
     if trouble == "damage":
-        life.put(Verification(history=life.name, at=life.now, outcome=Outcome.DAMAGED, base=earlier.copy))
+        life.put(Verification(history=life.name, at=life.now, outcome=VerificationResult.DAMAGED, base=earlier.copy))
     assert chosen(life) == newest
 
 

@@ -10,7 +10,7 @@ from raftctl.backup.storage.stored import Verification
 from raftctl.backup.storage.tags import from_tags, tags_of
 from raftctl.backup.storage.verdicts import verdicts
 from raftctl.cluster.comparisons import WrongData
-from raftctl.reports.backups import Hazard, Order, Outcome, Question
+from raftctl.reports.backups import Hazard, Order, Question, VerificationResult
 from tests.support.builders.backup_life import DAY, OURS, Life
 
 TABLES = ("shop.orders", "`a,b`.c")
@@ -28,7 +28,7 @@ def back_up(life, uuid="odd"):
 
 def tried(life, earlier, base, **result):
     serial = life.catalog.verified(life.name).serial + 1
-    trial = Verification(history=life.name, serial=serial, at=life.now, outcome=Outcome.PASSED, member="db2")
+    trial = Verification(history=life.name, serial=serial, at=life.now, outcome=VerificationResult.PASSED, member="db2")
     return life.put(replace(trial, base=earlier.copy, compared_at=base.at, server_uuid=base.server_uuid, **result))
 
 
@@ -56,18 +56,18 @@ def test_a_trial_counts_only_once_its_member_is_found_equal_after_the_earlier_ba
 
 def test_a_second_copy_of_the_same_replica_ends_no_failure_and_causes_no_third(life):
     first, second = back_up(life), back_up(life)
-    tried(life, first, second, outcome=Outcome.DIFFERENT, tables=TABLES)
+    tried(life, first, second, outcome=VerificationResult.DIFFERENT, tables=TABLES)
     assert life.catalog.verified(life.name).is_due(life.now)
     tried(life, second, back_up(life), awaits=second.at)
     verified = life.catalog.verified(life.name)
-    assert (verified.outcome, verified.is_due(life.now)) == (Outcome.DIFFERENT, False)
+    assert (verified.outcome, verified.is_due(life.now)) == (VerificationResult.DIFFERENT, False)
     judge(life, proven={"odd": life.now})  # so all members have got the rows without the binary log
-    assert life.catalog.verified(life.name).outcome is Outcome.PASSED
+    assert life.catalog.verified(life.name).outcome is VerificationResult.PASSED
 
 
 def test_the_backups_of_a_wrong_member_are_avoided_and_the_last_right_one_is_not(life):
     first, second, third = back_up(life), back_up(life), back_up(life)
-    trial = tried(life, first, second, outcome=Outcome.DIFFERENT, tables=TABLES)
+    trial = tried(life, first, second, outcome=VerificationResult.DIFFERENT, tables=TABLES)
     assert from_tags(trial.snapshot, tags_of(trial)) == trial
     judge(life, wrong=wrong(life))
     catalog = life.catalog
@@ -78,7 +78,7 @@ def test_the_backups_of_a_wrong_member_are_avoided_and_the_last_right_one_is_not
     ]
     route = catalog.route(life.name, catalog.newest(life.name))
     assert (route.base, list(replay_risks(catalog, route, life.now))) == (first, [])
-    assert catalog.verified(life.name).outcome is Outcome.DIFFERENT
+    assert catalog.verified(life.name).outcome is VerificationResult.DIFFERENT
     life.write(seconds=30 * DAY)
     assert first not in catalog.expired(life.name, now=life.now, keep_seconds=DAY)
 
@@ -134,12 +134,12 @@ def test_a_wrong_backup_covers_no_hazard(life):
 
 def test_a_trial_from_another_members_backup_clears_no_earlier_one(life):
     first, other, last = back_up(life), back_up(life, "other"), back_up(life)
-    tried(life, other, last, outcome=Outcome.DIFFERENT, tables=TABLES)
+    tried(life, other, last, outcome=VerificationResult.DIFFERENT, tables=TABLES)
     assert [one.base for one in judge(life, wrong=wrong(life)) if one.is_finding] == [first.copy, last.copy]
 
 
 def test_a_finding_does_not_explain_a_trial_that_differs_in_another_table(life):
-    tried(life, back_up(life), back_up(life), outcome=Outcome.DIFFERENT, tables=("x.loaded", TABLES[0]))
+    tried(life, back_up(life), back_up(life), outcome=VerificationResult.DIFFERENT, tables=("x.loaded", TABLES[0]))
     assert all(one.is_finding for one in judge(life, wrong=wrong(life)))
 
 

@@ -13,7 +13,7 @@ from raftctl.backup.saving.verification import route_to
 from raftctl.backup.storage.stored import ServerSettings, Verification
 from raftctl.backup.storage.tags import from_tags, tags_of
 from raftctl.errors import RefusedError
-from raftctl.reports.backups import Outcome, Schedule
+from raftctl.reports.backups import Schedule, VerificationResult
 from tests.support.builders.backup_life import DAY, Life
 from tests.support.builders.member_facts import gtids
 
@@ -48,31 +48,31 @@ def verify(life, outcome, *, by_hand=False):
 def test_schedule_counts_from_the_last_comparison(life):
     assert (verified(life).due_at, life.catalog.verified(life.name, None).due_at) == (7 * DAY, None)
     life.write(seconds=8 * DAY)
-    assert verify(life, Outcome.PASSED, by_hand=True).due_at == 7 * DAY
-    assert verify(life, Outcome.PASSED).due_at == 14 * DAY
+    assert verify(life, VerificationResult.PASSED, by_hand=True).due_at == 7 * DAY
+    assert verify(life, VerificationResult.PASSED).due_at == 14 * DAY
 
 
-@pytest.mark.parametrize("outcome", [one for one in Outcome if one.is_failure])
+@pytest.mark.parametrize("outcome", [one for one in VerificationResult if one.is_failure])
 def test_failure_starts_one_base_backup_and_lasts_until_rows_were_compared(life, outcome):
     assert verify(life, outcome).is_due(life.now)
     assert not verify(life, outcome).is_due(life.now)
     assert verify(life, outcome, by_hand=True).is_due(life.now)
-    assert verify(life, Outcome.PASSED, by_hand=True).outcome is outcome
-    assert not verify(life, Outcome.PASSED).is_owed
+    assert verify(life, VerificationResult.PASSED, by_hand=True).outcome is outcome
+    assert not verify(life, VerificationResult.PASSED).is_owed
 
 
 def test_verification_that_is_killed_or_skipped_starts_no_further_base_backup(life):
     life.write(seconds=8 * DAY)
-    verify(life, Outcome.FAILED)
+    verify(life, VerificationResult.FAILED)
     begin(life)
-    for found in (verified(life), verify(life, Outcome.SKIPPED)):
-        assert (found.is_due(life.now), found.outcome) == (False, Outcome.FAILED)
+    for found in (verified(life), verify(life, VerificationResult.SKIPPED)):
+        assert (found.is_due(life.now), found.outcome) == (False, VerificationResult.FAILED)
 
 
 def test_base_is_verified_from_its_reading_back_until_a_restore_of_it_fails(life):
     old, new = life.catalog.bases()[0], life.back_up(is_read_back=True)
     assert [life.catalog.is_verified(one) for one in (old, new)] == [False, True]
-    verify(life, Outcome.DAMAGED, by_hand=True)
+    verify(life, VerificationResult.DAMAGED, by_hand=True)
     assert not life.catalog.is_verified(new)
 
 
@@ -87,7 +87,7 @@ def test_previous_base_is_restored_if_this_member_can_open_it(life, earlier):
 
 def test_difference_is_a_risk_only_for_the_bases_before_it(life):
     first = life.catalog.bases()[0]
-    verify(life, Outcome.DIFFERENT)
+    verify(life, VerificationResult.DIFFERENT)
 
     def risks(count, time, base_id=""):
         route = life.catalog.route(life.name, gtids(count), base_id=base_id)
@@ -98,7 +98,7 @@ def test_difference_is_a_risk_only_for_the_bases_before_it(life):
 
 def test_a_risk_is_refused_unless_it_is_accepted_even_if_the_base_is_named(life):
     first = life.catalog.bases()[0]
-    verify(life, Outcome.DIFFERENT)
+    verify(life, VerificationResult.DIFFERENT)
     repository = SimpleNamespace(catalog=lambda: life.catalog)
     with pytest.raises(RefusedError) as refused:
         plan_restore(repository, Target(base=first.copy))
@@ -115,10 +115,10 @@ def test_a_base_that_lacks_rows_is_not_verified_and_is_replaced_if_that_helps(li
 
 
 def test_nothing_expires_while_the_repository_is_damaged_and_the_last_result_never(life):
-    verify(life, Outcome.DAMAGED)
+    verify(life, VerificationResult.DAMAGED)
     life.write(seconds=30 * DAY)
     assert life.catalog.expired(life.name, now=life.now, keep_seconds=DAY) == []
-    passed = verify(life, Outcome.PASSED)
+    passed = verify(life, VerificationResult.PASSED)
     life.write(seconds=2 * DAY)
     life.forget(*life.catalog.expired(life.name, now=life.now, keep_seconds=DAY))
     assert (verified(life), len(life.catalog.verifications(life.name))) == (passed, 1)
@@ -128,7 +128,7 @@ def test_backups_without_recorded_settings_get_the_first_known_zone(life):
     settings = life.put(ServerSettings(name="s", options=("--a=1", "--b=2,3"), time_zone="Asia/Shanghai"))
     life.put(replace(life.write(), settings="s"))
     assert life.catalog.route(life.name, gtids(5)).settings == {"": replace(settings, options=())}
-    verify(life, Outcome.DIFFERENT)
+    verify(life, VerificationResult.DIFFERENT)
     assert [
         from_tags(one.snapshot, tags_of(replace(one, snapshot=""))) for one in life.catalog.stored
     ] == life.catalog.stored

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from raftctl import __version__
-from raftctl.cli import in_turn
+from raftctl.cli import fleet_changes
 from raftctl.cli.app import Output
 from raftctl.cli.options import Options
 from raftctl.client.selection import Selection
@@ -293,7 +293,7 @@ def test_bootstrap_sets_up_no_new_cluster_and_stops_there(empty):
 
 @pytest.mark.parametrize(("stops", "tried"), [(True, "ab"), (False, "abc")])
 def test_a_failure_in_the_middle_stops_only_who_asks_for_that(monkeypatch, capsys, stops, tried):
-    monkeypatch.setattr(in_turn, "telling_mishaps_of", lambda _: contextlib.nullcontext())
+    monkeypatch.setattr(fleet_changes, "telling_warnings_of", lambda _: contextlib.nullcontext())
     changed = []
 
     def carry_out(one):
@@ -302,9 +302,9 @@ def test_a_failure_in_the_middle_stops_only_who_asks_for_that(monkeypatch, capsy
             raise HostError("no")
 
     each = [Options(cluster=name, output=Output.JSON) for name in "abc"]
-    change = in_turn.Change(lambda _: in_turn.Plan(["step"]), carry_out, stops_at_failure=stops)
+    change = fleet_changes.Change(lambda _: fleet_changes.Plan(["step"]), carry_out, stops_at_failure=stops)
     with pytest.raises(RaftctlError):
-        in_turn.change_in_turn(each, change, dry_run=False, yes=True)
+        fleet_changes.change_in_turn(each, change, dry_run=False, yes=True)
     assert "".join(changed) == tried
     states = [one["state"] for one in json.loads(capsys.readouterr().out)]
     assert states == ["done", "failed", "not-tried" if stops else "done"]

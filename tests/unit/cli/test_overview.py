@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 import pytest
 
 from raftctl.cli.options import Options
-from raftctl.client import at_once
+from raftctl.client import fleet_queries
 from raftctl.client import overview as under_test
 from raftctl.client.cluster import Cluster, open_cluster
 from raftctl.client.selection import Via
@@ -111,7 +111,7 @@ def test_no_connection_stays_open(orders: FakeCluster) -> None:
 
 def test_memory_does_not_grow_with_the_number_of_clusters(orders: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     """While this process computes, only some are asked at a time: one more than that never meet."""
-    most = at_once.BUSY_MAX
+    most = fleet_queries.BUSY_MAX
     inventory = serve(orders, healthy()).inventory
     meeting, met = threading.Barrier(most + 1, timeout=1.0), []
 

@@ -15,8 +15,8 @@ from msgspec.structs import replace
 from raftctl import waiting
 from raftctl.cluster.state import Member, MemberRole
 from raftctl.controller.mysqld_unit import recovery_note
+from raftctl.controller.mysqld_unit.isolation_check import IsolationCheck
 from raftctl.controller.mysqld_unit.recovery_note import RecoveryNote
-from raftctl.controller.mysqld_unit.surroundings import Surroundings
 from raftctl.member_files.config import ServicesConfig
 from raftctl.operations import force_members
 from tests.support.builders.member_facts import healthy
@@ -49,7 +49,7 @@ def test_who_is_cut_off(tmp_path, listens, is_cut_off):
             peers[name] = Member(name=name, role=role, raft=address(name, "raft"), api="", mysql=mysql)
         services = ServicesConfig(kind="supervisor", socket=str(tmp_path / "none"))
         config = SimpleNamespace(node="db1", peers=peers, directory=tmp_path, services=services)
-        assert bool(Surroundings(config).why_to_wait(has_answered=True)) == is_cut_off
+        assert bool(IsolationCheck(config).why_to_wait(has_answered=True)) == is_cut_off
 
 
 @pytest.fixture

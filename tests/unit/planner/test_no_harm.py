@@ -27,7 +27,7 @@ from raftctl.planner.semi_sync.local import decide_local
 from raftctl.planner.view import ANNOUNCED_SECONDS, Seen
 from raftctl.reports.facts import MySQLState
 from raftctl.reports.observation import ReceiverState, SourceChannel
-from raftctl.status.mishaps import failovers_after
+from raftctl.status.command_warnings import failovers_after
 from tests.support.builders.apply_builders import a_forced_membership, flooded
 from tests.support.builders.planner_builders import (
     UUIDS,

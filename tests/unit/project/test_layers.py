@@ -208,7 +208,7 @@ def test_no_decision_reads_the_history() -> None:
 def test_only_the_migrations_name_an_earlier_release() -> None:
     numbers = "|".join(re.escape(path.name) for path in RELEASES.iterdir())
     named = {path for path in modules() if re.search(rf"(?<![\d.])({numbers})(?!\.?\d)", path.read_text())}
-    assert PACKAGE / "migrations/at_once.py" in named
+    assert PACKAGE / "migrations/full_restart.py" in named
     assert {path for path in named if not room(path).startswith("migrations")} <= {PACKAGE / "__init__.py"}
 
 

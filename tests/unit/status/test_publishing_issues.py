@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from raftctl.reports.publishing import DNS, Outcome, Publication
+from raftctl.reports.publishing import DNS, Publication, RecordState
 from raftctl.status.build import build_status
 from raftctl.status.model import IssueCode
 from tests.support.builders.member_facts import healthy
@@ -20,9 +20,9 @@ def issues(**published: tuple[Publication, ...] | None) -> list[tuple[IssueCode,
     return [(issue.code, issue.member) for issue in status.issues]
 
 
-@pytest.mark.parametrize("outcome", Outcome)
-def test_only_the_primary_is_believed(outcome: Outcome) -> None:
-    code = {Outcome.RIGHT: None, Outcome.PENDING: None, Outcome.UNREACHABLE: CANNOT}.get(outcome, NOT)
+@pytest.mark.parametrize("outcome", RecordState)
+def test_only_the_primary_is_believed(outcome: RecordState) -> None:
+    code = {RecordState.RIGHT: None, RecordState.PENDING: None, RecordState.UNREACHABLE: CANNOT}.get(outcome, NOT)
     assert issues(db1=(Publication(DNS, outcome, "text"),)) == ([(code, "db1")] if code else [])
     assert issues(db2=(Publication(DNS, outcome, "text"),)) == []
 

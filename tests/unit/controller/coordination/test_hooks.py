@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from raftctl.hosts.hook_launcher import HookLauncher, Outcome
+from raftctl.hosts.hook_launcher import HookExit, HookLauncher
 from tests.support.builders.planner_builders import a_state
 from tests.support.programs.hook_programs import a_program, hooks_of, lines_of, until_exists
 from tests.support.waiting import wait_until
@@ -17,7 +17,7 @@ from tests.support.waiting import wait_until
 STATE = a_state(primary="db2", epoch=2, previous_primary="db1")
 
 
-def outcome_of(directory: Path, program: str, *, timeout: float = 30.0, **about: str) -> Outcome:
+def outcome_of(directory: Path, program: str, *, timeout: float = 30.0, **about: str) -> HookExit:
     hooks = hooks_of("db2", directory, timeout=timeout, after_promote=program)
     return asyncio.run(hooks.run("after_promote", STATE, about))
 
@@ -64,7 +64,7 @@ def test_its_result(tmp_path: Path, script: str, expected: tuple[int, str]) -> N
 
 
 def test_a_program_that_cannot_start(tmp_path: Path) -> None:
-    assert outcome_of(tmp_path, str(tmp_path / "none")) == Outcome(-1, "cannot run it: No such file or directory")
+    assert outcome_of(tmp_path, str(tmp_path / "none")) == HookExit(-1, "cannot run it: No such file or directory")
     assert outcome_of(tmp_path, "/bin/true", RAFTCTL_REQUESTED_BY="a\0b").status == -1
     assert not outcome_of(tmp_path / "none", "/bin/true").began
 
@@ -91,5 +91,5 @@ def test_deadline_and_result_outlive_the_caller(tmp_path: Path) -> None:
     with subprocess.Popen([sys.executable, "-c", script, tmp_path, program]) as caller:
         wait_until((tmp_path / "began").exists, what="the hook runs")
         caller.kill()
-    assert HookLauncher(tmp_path).collect("one", 30) == Outcome(-1, "killed after 2 s")
+    assert HookLauncher(tmp_path).collect("one", 30) == HookExit(-1, "killed after 2 s")
     assert HookLauncher(tmp_path).collect("one", 30) is None

@@ -70,7 +70,7 @@ def _number(version: str) -> tuple[int, ...]:
     return tuple(map(int, found.groups())) if found else _FIRST_PEER
 
 
-class AtOnce:
+class FullRestart:
     """A `bootstrap.migrating.Replacement`; empty `versions` mean that there is nothing to replace."""
 
     def __init__(

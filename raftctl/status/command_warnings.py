@@ -35,7 +35,7 @@ _USUAL: Final[Mapping[str, frozenset[Event]]] = {
 }
 
 
-class Mishap(msgspec.Struct, frozen=True):
+class CommandWarning(msgspec.Struct, frozen=True):
     """`kind`: that of an entry of the history, `HOOK_FAILED`, `HOOK_UNFINISHED`, or a problem of `publish`."""
 
     kind: str
@@ -52,7 +52,7 @@ def _is_failover(entry: HistoryEntry) -> bool:
     return entry.kind == Event.BEGIN_FAILOVER or (entry.kind == Event.GROUP_ELECTED and bool(entry.before))
 
 
-def mishaps_in(entries: Sequence[HistoryEntry], status: ClusterStatus, *, by: str) -> Iterator[Mishap]:
+def warnings_in(entries: Sequence[HistoryEntry], status: ClusterStatus, *, by: str) -> Iterator[CommandWarning]:
     """`by`: who has run the command. `status`: the cluster after it."""
     requests = [entry for entry in entries if entry.by == by]
     for entry, severity in zip(entries, severities(entries), strict=True):
@@ -63,11 +63,11 @@ def mishaps_in(entries: Sequence[HistoryEntry], status: ClusterStatus, *, by: st
         elif severity is Severity.INFO or entry.by == by or any(_is_step(entry, of=one) for one in requests):
             continue
         elif _is_failover(entry):
-            yield Mishap(entry.kind, entry.before, f"a failover began while this command ran: {entry.why}")
+            yield CommandWarning(entry.kind, entry.before, f"a failover began while this command ran: {entry.why}")
         elif _counts(entry, status):
             where = f" on {entry.member}" if entry.member else ""
             text = f"{entry.kind}{where} while this command ran: {entry_why(entry)}"
-            yield Mishap(entry.kind, entry.member, text.removesuffix(": "))
+            yield CommandWarning(entry.kind, entry.member, text.removesuffix(": "))
 
 
 def _is_step(entry: HistoryEntry, *, of: HistoryEntry) -> bool:
@@ -86,11 +86,11 @@ def _counts(entry: HistoryEntry, status: ClusterStatus) -> bool:
     return not troubled.isdisjoint(entry.member.split(","))
 
 
-def _failed_hook(member: str, why: str) -> Mishap:
-    return Mishap(HOOK_FAILED, member, f"a hook failed on {member}: {why}")
+def _failed_hook(member: str, why: str) -> CommandWarning:
+    return CommandWarning(HOOK_FAILED, member, f"a hook failed on {member}: {why}")
 
 
-def failed_hooks(facts: Mapping[str, MemberFacts], since_ms: float) -> Iterator[Mishap]:
+def failed_hooks(facts: Mapping[str, MemberFacts], since_ms: float) -> Iterator[CommandWarning]:
     """A controller knows a hook's result a moment before the history does. Both give the same value."""
     for name, told in sorted(facts.items()):
         if (failed := told.hooks.failed) and failed.at_ms >= since_ms:
@@ -102,10 +102,10 @@ def is_being_published(entries: Sequence[HistoryEntry], facts: Mapping[str, Memb
     return bool(changes_in(entries)) and any(one.outcome.is_awaited for one in _publications(facts))
 
 
-def unpublished(entries: Sequence[HistoryEntry], facts: Mapping[str, MemberFacts]) -> Iterator[Mishap]:
+def unpublished(entries: Sequence[HistoryEntry], facts: Mapping[str, MemberFacts]) -> Iterator[CommandWarning]:
     if changes_in(entries):
         for issue in publish_issues(_newest_state(facts), facts):
-            yield Mishap(issue.code.value, issue.member or "", f"{issue.member} may not be found: {issue.text}")
+            yield CommandWarning(issue.code.value, issue.member or "", f"{issue.member} may not be found: {issue.text}")
 
 
 def _publications(facts: Mapping[str, MemberFacts]) -> Sequence[Publication]:

@@ -9,8 +9,8 @@ import pytest
 
 from raftctl.cli.options import Options
 from raftctl.client import overview
-from raftctl.client.at_once import BUSY_MAX, Outcome, TooLateError, ask_at_once
 from raftctl.client.cluster import open_cluster
+from raftctl.client.fleet_queries import BUSY_MAX, ClusterAnswer, TooLateError, ask_at_once
 from raftctl.client.selection import Via
 from raftctl.errors import UsageError
 from raftctl.status.model import Health
@@ -20,7 +20,7 @@ from tests.support.builders.member_facts import cut_off, healthy
 from tests.support.waiting import wait_until
 
 SECONDS = 60.0
-LATE = Outcome(error=TooLateError("late"))
+LATE = ClusterAnswer(error=TooLateError("late"))
 
 
 @pytest.fixture
@@ -32,7 +32,7 @@ def never() -> Iterator[threading.Event]:
 def test_clusters_that_wait_keep_no_other_from_being_asked() -> None:
     meeting = threading.Barrier(count := 5 * BUSY_MAX, timeout=SECONDS)
     outcomes = ask_at_once(range(count), lambda number: (meeting.wait(), number)[1], SECONDS)
-    assert outcomes == [Outcome(number) for number in range(count)]
+    assert outcomes == [ClusterAnswer(number) for number in range(count)]
 
 
 def test_the_deadline_ends_the_wait(never: threading.Event) -> None:
@@ -47,7 +47,7 @@ def test_an_error_and_a_bug_stay_with_their_cluster() -> None:
         return 4 // number
 
     bug, error, answer = ask_at_once(range(3), ask, SECONDS)
-    assert (bug.error.exit_code, error.error.exit_code, answer) == (1, 2, Outcome(2))
+    assert (bug.error.exit_code, error.error.exit_code, answer) == (1, 2, ClusterAnswer(2))
 
 
 def test_a_late_cluster_shows_what_its_members_have_told(orders: FakeCluster, never: threading.Event) -> None:

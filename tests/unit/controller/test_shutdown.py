@@ -11,9 +11,9 @@ from msgspec.structs import replace
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.state import Pause, Phase
-from raftctl.controller import lasting_stop
+from raftctl.controller import shutdown
 from raftctl.controller.coordination.messages import OperationResult, PreStop
-from raftctl.controller.lasting_stop import LastingStop, stop_lasts
+from raftctl.controller.shutdown import Shutdown, stop_lasts
 from raftctl.errors import HostError
 from raftctl.member_files import restore_mark
 from raftctl.member_files.layout import HostLayout
@@ -144,7 +144,7 @@ class Stopping:
     def __init__(self, me, state, *answers):
         self.state, self.gone, self.asked, self.looks = state, set(), [], 0
         self.report, self._answers = a_report(me, state=state), list(answers)
-        stop = LastingStop(me=me, state=self._look, raft=self._raft, report=lambda: self.report, ask=self._ask)
+        stop = Shutdown(me=me, state=self._look, raft=self._raft, report=lambda: self.report, ask=self._ask)
         self.task = asyncio.create_task(stop.prepare())
 
     def _look(self):
@@ -193,7 +193,7 @@ async def test_a_replicas_controller_stays_for_a_switchover_that_is_under_way():
 
 
 async def test_the_target_of_a_switchover_hands_the_primary_over_again(monkeypatch):
-    monkeypatch.setattr(lasting_stop, "TOGETHER_SECONDS", 0.1)
+    monkeypatch.setattr(shutdown, "TOGETHER_SECONDS", 0.1)
     db2 = Stopping("db2", replace(STEADY, phase=Phase.PREPARING, target="db2"), True)
     assert await db2.stays()
     db2.state, db2.report = ON_DB2, a_report("db2", state=ON_DB2)
@@ -222,7 +222,7 @@ async def test_it_does_not_ask_if_other_controllers_stop_a_moment_later():
 @pytest.mark.parametrize("is_accepted", [False, True], ids=["refused", "it never ends"])
 async def test_the_stop_goes_on_without_a_complete_switchover(monkeypatch, is_accepted):
     for name in ("TOGETHER_SECONDS", "ASKING_SECONDS", "SWITCHOVER_SECONDS"):
-        monkeypatch.setattr(lasting_stop, name, 0.1)
+        monkeypatch.setattr(shutdown, name, 0.1)
     db1 = Stopping("db1", STEADY, is_accepted)
     await asyncio.wait_for(db1.task, 30)
     assert db1.asked

@@ -26,7 +26,7 @@ _AFTER_ANSWER_SECONDS: Final = 3.0
 
 
 @dataclasses.dataclass(frozen=True)
-class Outcome[T]:
+class ClusterAnswer[T]:
     """One cluster's answer, or why there is none."""
 
     answer: T | None = None
@@ -80,7 +80,7 @@ def ask_at_once[C, T](
     *,
     on_answer: Callable[[int], object] = int,
     at_most: int | None = None,
-) -> list[Outcome[T]]:
+) -> list[ClusterAnswer[T]]:
     """Call `ask` for all clusters, and return the outcomes in the same order, within `seconds`.
 
     If those are a `Patience`, they last longer while clusters are yet to be asked, or answers keep coming. So a slow
@@ -90,7 +90,7 @@ def ask_at_once[C, T](
     deadline, done, ended = Deadline(seconds), list[C](), threading.Event()
     running = threading.Semaphore(at_most or len(clusters))
 
-    def ask_one(cluster: C) -> Outcome[T] | str:
+    def ask_one(cluster: C) -> ClusterAnswer[T] | str:
         with running, _PLACES.taken():
             if ended.is_set():
                 return "not asked"
@@ -105,17 +105,17 @@ def ask_at_once[C, T](
     found = in_parallel({str(at): cluster for at, cluster in enumerate(clusters)}, ask_one, deadline)
     ended.set()
     late = TooLateError(f"no answer within {seconds:g} s", hint="see `raftctl status`; --timeout allows more time")
-    return [Outcome(error=late) if isinstance(one, str) else one for one in found.values()]
+    return [ClusterAnswer(error=late) if isinstance(one, str) else one for one in found.values()]
 
 
-def _outcome[C, T](ask: Callable[[C], T], cluster: C) -> Outcome[T]:
+def _outcome[C, T](ask: Callable[[C], T], cluster: C) -> ClusterAnswer[T]:
     try:
-        return Outcome(ask(cluster))
+        return ClusterAnswer(ask(cluster))
     except RaftctlError as error:
-        return Outcome(error=error)
+        return ClusterAnswer(error=error)
     except Exception as error:  # noqa: BLE001 (the outermost edge of one cluster's work)
         hint = "run the command for this cluster alone with -v, and report its output"
-        return Outcome(error=RaftctlError("internal error", causes=[repr(error)], hint=hint))
+        return ClusterAnswer(error=RaftctlError("internal error", causes=[repr(error)], hint=hint))
 
 
 def _allow_open_files() -> None:

@@ -54,7 +54,7 @@ async def stop_lasts(services: ServiceManager, layout: HostLayout, state_directo
 
 
 @dataclasses.dataclass(kw_only=True)
-class LastingStop:
+class Shutdown:
     """`ask(request, timeout)` goes to the leader, and never raises."""
 
     me: str

@@ -21,14 +21,14 @@ LogIn = Callable[[], Connection]
 _CHANGED: Final = "SELECT VARIABLE_NAME FROM performance_schema.variables_info WHERE VARIABLE_SOURCE = 'DYNAMIC'"
 
 
-class Surroundings:
+class ServerEnvironment:
     """One server's. `conn` has no default database. Raises MySQLError."""
 
     def __init__(self, conn: Connection) -> None:
         self._conn, self._functions, self._zones = conn, Functions(conn), Zones(conn)
         self._variables = pairs(conn, "SHOW GLOBAL VARIABLES")
 
-    def differences(self, member: Surroundings, found: Expressions) -> list[Difference]:
+    def differences(self, member: ServerEnvironment, found: Expressions) -> list[Difference]:
         """Return where `member` differs from this source, in the order in which the fixes work."""
         return [
             *zone_differences(found, self._zones, member._zones),
@@ -37,16 +37,16 @@ class Surroundings:
         ]
 
 
-def compare_surroundings(source: LogIn, members: Mapping[str, LogIn], databases: Sequence[str]) -> Findings:
+def compare_environments(source: LogIn, members: Mapping[str, LogIn], databases: Sequence[str]) -> Findings:
     """Any member may become the primary, and each applies the source's statements."""
     result, where = Findings(), defaultdict[Difference, list[str]](list)
     try:
         with source() as reader, source() as without_database:
-            found, there = Expressions(reader, databases), Surroundings(without_database)
+            found, there = Expressions(reader, databases), ServerEnvironment(without_database)
             for name, log_in in members.items():
                 try:
                     with log_in() as conn:
-                        for difference in there.differences(Surroundings(conn), found):
+                        for difference in there.differences(ServerEnvironment(conn), found):
                             where[difference].append(name)
                 except RaftctlError as error:
                     result.unchecked.append(_not_compared(f" of {name}", error))

@@ -18,9 +18,9 @@ from raftctl.cluster.rules.access import NOT_ALLOWED
 from raftctl.cluster.state import HistoryEntry
 from raftctl.errors import RaftctlError, RefusedError, UsageError
 from raftctl.reports.facts import MemberFacts
-from raftctl.status import mishaps
+from raftctl.status import command_warnings
 from raftctl.status.clocks import best_informed
-from raftctl.status.mishaps import Mishap
+from raftctl.status.command_warnings import CommandWarning
 from raftctl.status.model import IssueCode
 from raftctl.waiting import Deadline
 
@@ -31,9 +31,9 @@ _PAUSE_SECONDS: Final = 0.2
 
 
 @contextlib.contextmanager
-def telling_mishaps(selection: Selection, *, timeout: float | None) -> Iterator[None]:
+def telling_warnings(selection: Selection, *, timeout: float | None) -> Iterator[None]:
     """Warn on stderr after the block. A JSON or YAML result waits for that, and gets the field `went_wrong`."""
-    began, found = time.monotonic(), list[Mishap]()
+    began, found = time.monotonic(), list[CommandWarning]()
     with render.held_documents() as fields:
         try:
             yield
@@ -52,17 +52,17 @@ def _has_not_begun(error: RaftctlError) -> bool:
     return isinstance(error, UsageError) or (isinstance(error, RefusedError) and error.reason == NOT_ALLOWED)
 
 
-def _advice(mishap: Mishap) -> str:
-    if mishap.kind == mishaps.HOOK_FAILED:
+def _advice(warning: CommandWarning) -> str:
+    if warning.kind == command_warnings.HOOK_FAILED:
         return "Check that its work is done; see `raftctl history`"
-    if mishap.kind == mishaps.HOOK_UNFINISHED:
+    if warning.kind == command_warnings.HOOK_UNFINISHED:
         return "`raftctl history --steps` will show its result"
-    if mishap.kind in (IssueCode.NOT_PUBLISHED.value, IssueCode.CANNOT_PUBLISH.value):
+    if warning.kind in (IssueCode.NOT_PUBLISHED.value, IssueCode.CANNOT_PUBLISH.value):
         return "raftctl keeps trying; see `raftctl status`"
     return "See `raftctl history`"
 
 
-def _look(selection: Selection, began: float, *, wait_seconds: float | None) -> list[Mishap]:
+def _look(selection: Selection, began: float, *, wait_seconds: float | None) -> list[CommandWarning]:
     """Return nothing if no cluster answers. Ctrl-C ends only the looking: the command itself is done.
 
     `wait_seconds` is for the hooks, and None after a command that has failed."""
@@ -74,7 +74,7 @@ def _look(selection: Selection, began: float, *, wait_seconds: float | None) -> 
             _wait_for_hooks(aftermath, Deadline(wait_seconds))
         if wait_seconds is not None:
             _wait_for_publishing(aftermath, Deadline(min(wait_seconds, _PUBLISHING_SECONDS)))
-    return aftermath.mishaps() if aftermath else []
+    return aftermath.warnings() if aftermath else []
 
 
 def _wait_for_hooks(aftermath: _Aftermath, deadline: Deadline) -> None:
@@ -119,18 +119,18 @@ class _Aftermath:
         self._entries = max(recent, key=len)
 
     def unfinished(self) -> list[tuple[str, str]]:
-        return mishaps.unfinished_hooks(self._entries, self._facts, list(self._cluster.inventory.hooks))
+        return command_warnings.unfinished_hooks(self._entries, self._facts, list(self._cluster.inventory.hooks))
 
     def is_being_published(self) -> bool:
-        return mishaps.is_being_published(self._entries, self._facts)
+        return command_warnings.is_being_published(self._entries, self._facts)
 
-    def mishaps(self) -> list[Mishap]:
+    def warnings(self) -> list[CommandWarning]:
         found = [
-            *mishaps.mishaps_in(self._entries, self._status, by=requester()),
-            *mishaps.failed_hooks(self._facts, self._since_ms or 0.0),
-            *mishaps.unpublished(self._entries, self._facts),
+            *command_warnings.warnings_in(self._entries, self._status, by=requester()),
+            *command_warnings.failed_hooks(self._facts, self._since_ms or 0.0),
+            *command_warnings.unpublished(self._entries, self._facts),
             *(
-                Mishap(mishaps.HOOK_UNFINISHED, name, f"the hook {hook} has not ended on {name}")
+                CommandWarning(command_warnings.HOOK_UNFINISHED, name, f"the hook {hook} has not ended on {name}")
                 for name, hook in self.unfinished()
             ),
         ]

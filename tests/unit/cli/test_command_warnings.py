@@ -15,8 +15,8 @@ from raftctl.notifications.occurrences import by_key
 from raftctl.reports.facts import MemberFacts, MySQLState
 from raftctl.reports.hook_facts import HookFacts, HookFailure
 from raftctl.status.build import build_status
+from raftctl.status.command_warnings import unfinished_hooks, warnings_in
 from raftctl.status.entry import Topic
-from raftctl.status.mishaps import mishaps_in, unfinished_hooks
 from raftctl.status.model import ClusterStatus, IssueCode
 from tests.support.builders.fake_controllers import FakeCluster, Reply
 from tests.support.builders.member_facts import cluster_state, healthy, replace, with_mysql_state
@@ -39,7 +39,7 @@ def status_of(answers: dict[str, MemberFacts]) -> ClusterStatus:
 
 
 def told(*entries: HistoryEntry, answers: dict[str, MemberFacts] | None = None) -> list[tuple[str, str]]:
-    return [(one.kind, one.member) for one in mishaps_in(entries, status_of(answers or healthy()), by=ME)]
+    return [(one.kind, one.member) for one in warnings_in(entries, status_of(answers or healthy()), by=ME)]
 
 
 @pytest.mark.parametrize("event", Event)

@@ -20,7 +20,7 @@ CONNECT_SECONDS: Final = 1.0
 SERVICE_SECONDS: Final = 5.0
 
 
-class Surroundings:
+class IsolationCheck:
     """The other hosts and this host's controller, during one pre-start check."""
 
     def __init__(self, config: ControllerConfig) -> None:

@@ -13,12 +13,12 @@ from typing import NamedTuple
 
 from raftctl.cli.app import Output
 from raftctl.cli.confirmation import approved, say_plan, show_plan, warn
-from raftctl.cli.options import Options, telling_mishaps_of
-from raftctl.cli.several import advising, ask_each, failure_of, require_all, say_failure
+from raftctl.cli.fleet import advising, ask_each, failure_of, require_all, say_failure
+from raftctl.cli.options import Options, telling_warnings_of
 from raftctl.cli.views import render
 from raftctl.errors import RaftctlError
 from raftctl.waiting import ANSWER_SECONDS, Patience
-lazy from raftctl.client.at_once import Outcome
+lazy from raftctl.client.fleet_queries import ClusterAnswer
 
 
 class Plan(NamedTuple):
@@ -48,7 +48,7 @@ class Change:
     skips_unplanned: bool = False
     way_on: Callable[[Sequence[str]], str] = lambda _names: "run the same command again"
 
-    def stops_at(self, plan: Outcome[Plan]) -> bool:
+    def stops_at(self, plan: ClusterAnswer[Plan]) -> bool:
         """Whether a failure of the cluster with this plan ends the command."""
         return self.stops_at_failure and not (self.skips_unplanned and plan.error)
 
@@ -76,7 +76,7 @@ def change_in_turn(each: Sequence[Options], change: Change, *, dry_run: bool, ye
     _carry_out(each, plans, change)
 
 
-def _lines(one: Options, plan: Outcome[Plan], change: Change) -> list[str]:
+def _lines(one: Options, plan: ClusterAnswer[Plan], change: Change) -> list[str]:
     """Return the cluster's lines of the plan, and print its warnings."""
     if plan.answer is None:
         what = "the command stops here" if change.stops_at(plan) else "left out"
@@ -87,7 +87,7 @@ def _lines(one: Options, plan: Outcome[Plan], change: Change) -> list[str]:
     return [f"{one.cluster}: {step}" for step in plan.answer.steps or ["nothing to do"]]
 
 
-def _carry_out(each: Sequence[Options], plans: Sequence[Outcome[Plan]], change: Change) -> None:
+def _carry_out(each: Sequence[Options], plans: Sequence[ClusterAnswer[Plan]], change: Change) -> None:
     results = [{"cluster": one.cluster, "state": State.NOT_TRIED, "error": None} for one in each]
     failures: dict[str, RaftctlError] = {}
     for number, (one, plan, result) in enumerate(zip(each, plans, results, strict=True), start=1):
@@ -117,7 +117,7 @@ def _error_of(one: Options, plan: Plan | None, change: Change) -> RaftctlError |
             if plan and plan.if_idle and not plan.steps:
                 plan.if_idle()
             else:
-                with telling_mishaps_of(one):
+                with telling_warnings_of(one):
                     change.carry_out(one)
     except RaftctlError as error:
         return error

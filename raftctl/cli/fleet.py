@@ -1,4 +1,4 @@
-"""What the commands for several clusters share. `client/at_once.py` asks them, and `cli/in_turn.py` changes them."""
+"""What the commands for several clusters share. `client/fleet_queries.py` asks, and `fleet_changes.py` changes."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from raftctl.cli.views import advised, render
 from raftctl.cli.views.progress import shown
 from raftctl.client.selection import is_one_name
 from raftctl.errors import RaftctlError
-lazy from raftctl.client.at_once import Outcome, ask_at_once
+lazy from raftctl.client.fleet_queries import ClusterAnswer, ask_at_once
 lazy from raftctl.client.lookup import known_clusters
 
 
@@ -38,14 +38,14 @@ def asking(count: int, *, in_logs: bool) -> Iterator[Callable[[int], None]]:
 
 def ask_each[T](
     each: Sequence[Options], ask: Callable[[Options], T], seconds: float, *, at_most: int | None = None
-) -> list[Outcome[T]]:
+) -> list[ClusterAnswer[T]]:
     """Ask all clusters at once, with a sign of life."""
     with asking(len(each), in_logs=True) as on_answer:
         return ask_at_once(each, ask, seconds, on_answer=on_answer, at_most=at_most)
 
 
 def emit_each[T](
-    each: Sequence[Options], outcomes: Sequence[Outcome[T]], value_of: Callable[[T], dict[str, Any]]
+    each: Sequence[Options], outcomes: Sequence[ClusterAnswer[T]], value_of: Callable[[T], dict[str, Any]]
 ) -> None:
     """Write a list with each cluster's usual document, and the fields `cluster` and `error`."""
     documents = [
