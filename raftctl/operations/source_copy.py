@@ -12,7 +12,6 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final, NamedTuple
 
-from raftctl.bootstrap.checks.preflight import size
 from raftctl.bootstrap.checks.script import run_python
 from raftctl.client.cluster import Cluster
 from raftctl.client.mysql_login import admin_endpoint, admin_secret, log_in
@@ -44,6 +43,7 @@ from raftctl.mysql.sources.login import connect_to_source
 from raftctl.mysql.sources.zones import loaded_in_local_time
 from raftctl.mysql.table_definitions import TableName
 from raftctl.secret import Secret
+from raftctl.sizes import size_text
 from raftctl.waiting import ANSWER_SECONDS, Deadline, Patience, in_background
 
 SNAPSHOT_SECONDS: Final = 60.0
@@ -115,11 +115,13 @@ class SourceCopy:
                 "Install MySQL's client programs there, in root's PATH"
             )
         self._expected_bytes, needed = plan.row_bytes, plan.bytes + plan.row_bytes
-        need = f"the tables and their binary logs need about {size(needed)}"
+        need = f"the tables and their binary logs need about {size_text(needed)}"
         for name, room in rooms.items():
             try:
                 if room.result() < needed:
-                    plan.problems.append(f"{name} has {size(room.result())} of free disk, but {need}. Make room there")
+                    plan.problems.append(
+                        f"{name} has {size_text(room.result())} of free disk, but {need}. Make room there"
+                    )
             except RaftctlError as error:
                 plan.warnings.append(f"the free disk of {name} is unknown ({error}). Check it: {need}")
         return plan
@@ -200,7 +202,7 @@ class SourceCopy:
         deadline, stall, line = Deadline(LOAD_SECONDS), Deadline(_STALL_SECONDS), Deadline(0)
         while not (report := self._ask(pipe))["is_done"]:
             done, expected = report["bytes"], self._expected_bytes
-            text = f"copied {size(done)}" + (f" of about {size(expected)}" if done < expected else "")
+            text = f"copied {size_text(done)}" + (f" of about {size_text(expected)}" if done < expected else "")
             progress(text if (is_due := line.has_passed) else f"waiting: {text}")
             if is_due:
                 line.restart(_LINE_SECONDS)

@@ -12,9 +12,10 @@ from raftctl.cluster.rules.stand_in import may_stand_in
 from raftctl.cluster.settings.durability import stand_ins
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.evidence.witness import log_in
-from raftctl.planner.prediction.estimates import hours_text, size_text
+from raftctl.planner.prediction.estimates import hours_text
 from raftctl.reports.facts import MySQLState
 from raftctl.reports.witness_log import WitnessLog
+from raftctl.sizes import size_text
 from raftctl.status.catalogue import LOG_HOURS_MIN, LOG_SHARE_MAX, without_commands
 from raftctl.status.entry import Case
 from raftctl.status.evidence import Evidence

@@ -12,12 +12,12 @@ from raftctl.backup.storage.restic import RESTIC_ADVISED
 from raftctl.bootstrap.backups import RESTIC_MIN
 from raftctl.bootstrap.checks.backup_facts import BackupFacts
 from raftctl.bootstrap.checks.finding import Finding, failure, passed, warning
-from raftctl.bootstrap.checks.preflight import size
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.mysql.observe.server_facts import ServerFacts
 from raftctl.mysql.requirements.data import encrypts
 from raftctl.reports.backups import Lineage, Order
 from raftctl.secret import masked_url
+from raftctl.sizes import size_text
 
 BACKUP_CHECKS: Final = (
     *("backup", "restic", "tar", "work_dir", "repository", "restore"),
@@ -52,7 +52,9 @@ def check_work_dir(
         return
     what = f"backup.work_dir ({found.settings.work_dir})"
     needed = data_bytes + reserve_of(directory.total_bytes)
-    room = f"{what} has {size(directory.free_bytes)} free; a copy of the data and a reserve need {size(needed)}"
+    room = (
+        f"{what} has {size_text(directory.free_bytes)} free; a copy of the data and a reserve need {size_text(needed)}"
+    )
     if directory.is_in_datadir:
         yield failure(name, "work_dir", f"{what} is inside the data directory", "choose a directory outside it")
     elif not directory.is_usable:

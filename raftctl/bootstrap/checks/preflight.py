@@ -32,6 +32,7 @@ from raftctl.mysql.requirements.row import Consequence, Others, Server, Violatio
 from raftctl.mysql.requirements.table import CAN_WAIT, violations
 from raftctl.planner.engines import rules_for
 from raftctl.reports.clocks import CLOCK_FIX, ClockOffset
+from raftctl.sizes import size_text
 from raftctl.status.issues import CERTIFICATE_WARNING_DAYS
 
 CLOCK_BEHIND_SECONDS_MAX: Final = 12 * 3600.0
@@ -253,7 +254,7 @@ def _median(clocks: Mapping[str, ClockOffset]) -> ClockOffset:
 
 
 def _disk(host: str, space: FreeSpace, *, is_new: bool) -> Finding:
-    what = f"{size(space.free_bytes)} of {size(space.total_bytes)} are free for {space.path}"
+    what = f"{size_text(space.free_bytes)} of {size_text(space.total_bytes)} are free for {space.path}"
     if space.free_bytes < FREE_BYTES_MIN and is_new:
         return failure(host, "disk", what, _DISK_FIX)
     if space.free_bytes < max(FREE_BYTES_ADVISED, FREE_SHARE_ADVISED * space.total_bytes):
@@ -268,22 +269,12 @@ def _space_for_copy(host: str, found: HostFacts, needed: int, donor: str) -> Ite
     datadir = found.mysql.variables.get("datadir")
     free = next((space.free_bytes for space in found.measures.spaces if space.path == datadir), needed)
     if free < needed:
-        what = f"{size(free)} are free, but a copy of {donor}'s data needs {size(needed)}"
+        what = f"{size_text(free)} are free, but a copy of {donor}'s data needs {size_text(needed)}"
         yield failure(host, "disk", what, _DISK_FIX)
 
 
 def _data_bytes(found: HostFacts) -> int:
     return found.mysql.data_bytes if found.mysql is not None and not found.mysql.unused else 0
-
-
-def size(count: int) -> str:
-    """Format a number of bytes: `1.5 GiB`."""
-    value = float(count)
-    for unit in ("bytes", "KiB", "MiB", "GiB"):
-        if value < 1024:
-            return f"{value:.0f} {unit}" if value >= 10 or unit == "bytes" else f"{value:.1f} {unit}"
-        value /= 1024
-    return f"{value:.1f} TiB"
 
 
 # --- mysqld, by the table of requirements -------------------------------------------------------------

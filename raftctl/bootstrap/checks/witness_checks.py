@@ -17,7 +17,8 @@ from raftctl.errors import HostError
 from raftctl.hosts.programs import program_source
 from raftctl.hosts.reach import own_place, reach
 from raftctl.inventory.model import InventoryHost
-from raftctl.planner.prediction.estimates import about, hours_text, size_text
+from raftctl.planner.prediction.estimates import about, hours_text
+from raftctl.sizes import size_text
 from raftctl.status.catalogue import LOG_HOURS_MIN
 from raftctl.status.witness_log import room_needed
 from raftctl.waiting import COMMAND_SECONDS

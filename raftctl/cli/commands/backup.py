@@ -34,8 +34,8 @@ lazy from raftctl.client.mysql_login import log_in_to_copy
 lazy from raftctl.mysql.binlog.statement_effects import parse_table
 lazy from raftctl.mysql.table_definitions import TableName
 lazy from raftctl.operations.backup_places import Place, Places, name_of
-lazy from raftctl.planner.prediction.estimates import size_text
 lazy from raftctl.reports.backups import VerificationResult
+lazy from raftctl.sizes import size_text
 
 app = App(help="Make, list, search, test and expire backups.\n\nExample: raftctl backup list")
 

@@ -23,7 +23,7 @@ from raftctl.mysql.binlog.statement_effects import format_table
 from raftctl.mysql.binlog.statements import Name
 from raftctl.mysql.binlog.transaction_effects import HEAD_BYTES
 from raftctl.operations.backup_places import Place, Places
-from raftctl.planner.prediction.estimates import size_text
+from raftctl.sizes import size_text
 lazy from raftctl.hosts.ssh.route import ssh_command
 
 _BASES: Final = (

@@ -17,11 +17,6 @@ def hours_text(seconds: float) -> str:
     return f"about {seconds / 3600:,.{1 if seconds < 36_000 else 0}f} hours"
 
 
-def size_text(size: int) -> str:
-    power = min(max(size.bit_length() - 1, 0) // 10, 4)
-    return f"{size / 1024**power:.1f} {' KMGT'[power]}iB" if power else f"{size} B"
-
-
 def backlog_text(transactions: int, seconds: float | None, statement: str | None = None) -> str:
     """`statement`: the long one that the applier works on."""
     work = "at an unknown rate" if seconds is None else f"{about(seconds)} of work"

@@ -9,8 +9,9 @@ import pytest
 from raftctl.bootstrap.checks import host_facts as measuring
 from raftctl.bootstrap.checks.finding import Finding, Severity
 from raftctl.bootstrap.checks.host_facts import ClockOffset, FreeSpace, HostFacts, Measures, measure
-from raftctl.bootstrap.checks.preflight import check_failsafe, check_hosts, size
+from raftctl.bootstrap.checks.preflight import check_failsafe, check_hosts
 from raftctl.hosts.local import LocalHost
+from raftctl.sizes import size_text
 from tests.support.builders.bootstrap_builders import a_mysql_facts, configuration
 
 MIB, GIB = 1 << 20, 1 << 30
@@ -87,7 +88,7 @@ def test_an_empty_server_needs_space_for_the_copy() -> None:
     small = server("db2", free=20 * GIB, unused=True, data=MIB)
     large = server("db3", free=70 * GIB, unused=True, data=MIB)
     failed = [f for f in check_hosts({"db1": donor, "db2": small, "db3": large}) if f.severity is Severity.FAIL]
-    assert [(f.host, f.what) for f in failed] == [("db2", "20 GiB are free, but a copy of db1's data needs 60 GiB")]
+    assert [(f.host, f.what) for f in failed] == [("db2", "20.0 GiB are free, but a copy of db1's data needs 60.0 GiB")]
 
 
 def test_a_failed_measurement_is_a_warning() -> None:
@@ -114,7 +115,7 @@ def test_space_is_measured_even_for_a_missing_directory(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("count", "text"), [(9, "9 bytes"), (1536, "1.5 KiB"), (20 * GIB, "20 GiB"), (3 << 40, "3.0 TiB")]
+    ("count", "text"), [(9, "9 B"), (1536, "1.5 KiB"), (20 * GIB, "20.0 GiB"), (3 << 40, "3.0 TiB")]
 )
 def test_sizes(count: int, text: str) -> None:
-    assert size(count) == text
+    assert size_text(count) == text
