@@ -43,10 +43,14 @@ class Listing(msgspec.Struct, frozen=True):
 
         return sorted(name for name, made in self.made.items() if is_rewritten(earlier.made.get(name), made))
 
-    def moved_since(self, earlier: Listing, tables: Set[str]) -> list[str]:
-        """Return those of `tables` that are gone, and then the new tables too: they may be the same, renamed."""
-        gone = (earlier.made.keys() - self.made.keys()) & tables
-        return sorted(gone | (self.made.keys() - earlier.made.keys())) if gone else []
+    def moved_since(self, earlier: Listing, tables: Set[str], seen_since: Set[str] = frozenset()) -> list[str]:
+        """Return those of `tables` that are gone, and then the new tables too: they may be the same, renamed.
+
+        `seen_since`: tables that may have been created and renamed between the two listings."""
+        new = self.made.keys() - earlier.made.keys()
+        known = earlier.made.keys() | (seen_since if new else set())
+        gone = (known - self.made.keys()) & tables
+        return sorted(gone | new) if gone else []
 
 
 def list_tables(conn: Connection, earlier: Listing | None) -> Listing:
@@ -56,3 +60,10 @@ def list_tables(conn: Connection, earlier: Listing | None) -> Listing:
     made = {str(TableName(row["db"], row["name"])): int(row["made"] or 0) for row in rows}
     alters = int(conn.query(_ALTERS)[0]["Value"])
     return Listing(variables.read(conn, "server_uuid"), made, (alters, earlier.alters[0] if earlier else alters))
+
+
+def list_older_tables(conn: Connection, seconds: float) -> Listing:
+    """Stand in for a listing that was not made so long ago. Raises MySQLError."""
+    listing, now = list_tables(conn, None), int(conn.scalar("SELECT TO_SECONDS(NOW())"))
+    older = {name: made for name, made in listing.made.items() if abs(made) < now - seconds - 1}
+    return Listing(listing.server_uuid, older, (0, 0))

@@ -166,8 +166,10 @@ def test_a_refused_key_reaches_no_host_and_secrets_stay_secret(estate: Estate, s
 def test_a_failing_program_is_repeated(estate: Estate, stage: Stage, old: str) -> None:
     with estate.file("fail"):
         assert stage.raftctl("switchover", "--yes").returncode == 0
-        stage.wait(lambda status: any("the API is down" in one.text for one in status.issues), "the error is shown")
-        stage.wait(lambda status: codes(status) == {IssueCode.NOT_PUBLISHED}, "the former primary is back")
+        stage.wait(lambda status: any("exit status 3" in one.text for one in status.issues), "the error is shown")
+        status = stage.wait(lambda status: codes(status) == {IssueCode.NOT_PUBLISHED}, "the former primary is back")
+        assert "the API is down" not in status.issues[0].text  # a program's output stays on its host
+        assert "the API is down" in stage.raftctl("logs", status.primary).stdout
     assert estate.published_primary() != old
 
 

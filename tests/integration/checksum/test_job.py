@@ -20,7 +20,7 @@ from raftctl.cluster.comparisons import Drift, Occasion, Unlike
 from raftctl.cluster.state import ClusterState
 from raftctl.mysql.checksum import prepare
 from raftctl.mysql.observe.server_facts import _replication_filters, filter_texts
-from raftctl.mysql.rewrites import list_tables
+from raftctl.mysql.rewrites import list_older_tables, list_tables
 from raftctl.mysql.table_definitions import TableName
 from raftctl.planner.members.comparisons import Participants
 from tests.integration.checksum.test_comparison import Servers, filled, servers, started  # noqa: F401 (fixtures)
@@ -236,3 +236,12 @@ def test_each_member_notices_a_rewritten_table(cluster: Controllers, statements,
         cluster.servers.everywhere(*statements)
         for conn, earlier in zip((primary, replica), before, strict=True):
             assert list_tables(conn, earlier).rewritten_since(earlier) == rewritten
+
+
+def test_a_table_that_is_rewritten_before_the_first_listing_is_noticed(cluster: Controllers) -> None:
+    with cluster.servers.session("db2") as conn:
+        wait_until(lambda: "t.b" in list_older_tables(conn, 3.0).made, what="the tables are old")
+        began = time.monotonic()
+        cluster.servers.everywhere("ALTER TABLE a MODIFY v FLOAT")
+        earlier = list_older_tables(conn, time.monotonic() - began)
+        assert list_tables(conn, earlier).rewritten_since(earlier) == ["t.a"]

@@ -16,7 +16,7 @@ from raftctl.controller.watchers.base import Session, Watcher
 from raftctl.errors import MySQLError
 from raftctl.member_files.state_file import StateFile
 from raftctl.migrations.log.edge import has_risen
-from raftctl.mysql.rewrites import Listing, list_tables
+from raftctl.mysql.rewrites import Listing, list_older_tables, list_tables
 from raftctl.reports.facts import MySQLState
 
 FILE: Final = StateFile("table-times.json", Listing)
@@ -37,6 +37,8 @@ class RewriteWatch(Watcher):
         self._looking = asyncio.Lock()
         self._listing = FILE.load(self._context.directory)
         self._listed: GTIDSet | None = None  # mysqld had these transactions before the last listing
+        self._found: set[str] = set()  # the tables that differed at the last listing
+        self._started_at = self._context.clock()
 
     async def check(self) -> None:
         """A comparison calls this too, so that it knows the occasion of a difference that it has found."""
@@ -49,28 +51,32 @@ class RewriteWatch(Watcher):
             return
         if seen.by_hand.delay_seconds:  # it is never compared
             return
-        earlier = self._listing
+        last = self._listing
         if not (has_risen(state) and self._is_calm) or (
-            earlier and earlier.is_settled and seen.gtid_executed == self._listed
+            last and last.is_settled and seen.gtid_executed == self._listed
         ):
             return
         began = self._context.clock()
-        listing = await self._in_thread(self._list, earlier)
+        earlier, listing = await self._in_thread(self._list, last)
         took = min(self._context.clock() - began, len(listing.made) * _TABLE_SECONDS_MAX, 1.0)
         self.pause_seconds = max(LOOK_SECONDS, took / _SHARE)
         found = {table for one in self._context.log.state.comparisons.differing.values() for table in one.tables}
-        if earlier and not (
+        # A replica may lack a table that differs elsewhere, by a filter.
+        fresh = found - self._found - {ALL_TABLES} if mysql.state is MySQLState.PRIMARY else set()
+        if not (
             await self._ask(listing.rewritten_since(earlier), Occasion.REWRITTEN)
-            and await self._ask(listing.moved_since(earlier, found), Occasion.MOVED)
+            and await self._ask(listing.moved_since(earlier, found, fresh), Occasion.MOVED)
         ):
             return
-        self._listing, self._listed = listing, seen.gtid_executed
-        if earlier is None or (listing.server_uuid, listing.made) != (earlier.server_uuid, earlier.made):
+        self._listing, self._listed, self._found = listing, seen.gtid_executed, found
+        if last is None or (listing.server_uuid, listing.made) != (last.server_uuid, last.made):
             await self._save(FILE, listing)
 
-    def _list(self, earlier: Listing | None) -> Listing:
+    def _list(self, last: Listing | None) -> tuple[Listing, Listing]:
+        """Return an earlier listing and the present one. A table may be altered before the very first look."""
         with self._session.another() as conn:
-            return list_tables(conn, earlier)
+            earlier = last or list_older_tables(conn, self._context.clock() - self._started_at)
+            return earlier, list_tables(conn, earlier)
 
     async def _ask(self, tables: list[str], occasion: Occasion) -> bool:
         """Return whether the cluster has taken note."""
