@@ -14,6 +14,7 @@ from raftctl.reports.applier_failure import ApplierFailure
 from raftctl.reports.error_numbers import FULL_TEXT, TEMPLATE_OF, may_quote_data, told
 from raftctl.reports.observation import APPLIER_FATAL, RELAY_LOG_UNREADABLE
 
+NO_SPACE: Final = (1021, 1114)
 _MEANINGS: Final = {
     "duplicate key": (1022,),
     "missing row": (1032,),
@@ -27,7 +28,7 @@ _MEANINGS: Final = {
     "violated foreign key": (1451, 1452),
     "violated CHECK constraint": (3819,),
     "existing or missing account": (1133, 1396, 1410),
-    "full disk or table": (1021, 1114),
+    "full disk or table": NO_SPACE,
     "lock wait timeout": (1205,),
     "deadlock": (1213,),
     "read-only schema": (3989,),

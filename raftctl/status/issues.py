@@ -13,6 +13,7 @@ from raftctl.planner.evidence.rehearsal import describe_path
 from raftctl.planner.evidence.trust import is_wrong
 from raftctl.planner.members.rebuilds import fullest
 from raftctl.planner.prediction.estimates import about
+from raftctl.reports.error_texts import NO_SPACE
 from raftctl.reports.facts import (
     NO_BINARY_LOG,
     STALLED_SECONDS,
@@ -329,9 +330,16 @@ def _is_held_for_drain(evidence: Evidence, row: MemberRow) -> bool:
     return not (seen.channel.applier_running or seen.channel.applier_error or mysql.error)
 
 
+def _has_stopped_for_space(evidence: Evidence, name: str, mysql: MySQLRow) -> bool:
+    """`disk-full` has the only step then: the controller starts the applier again when there is space."""
+    seen = evidence.observation(name)
+    return bool(mysql.disk_full and seen and seen.channel and seen.channel.applier_error_code in NO_SPACE)
+
+
 def _replica_issues(evidence: Evidence, state: ClusterState, row: MemberRow, mysql: MySQLRow) -> Iterator[Issue]:
     if mysql.replicating_from is None or (mysql.error and not _is_held_for_drain(evidence, row)):
-        yield not_replicating(evidence, row, mysql)
+        if not _has_stopped_for_space(evidence, row.name, mysql):
+            yield not_replicating(evidence, row, mysql)
     elif state.primary and mysql.replicating_from != state.primary:
         text = f"replicates from {mysql.replicating_from} instead of {state.primary}"
         yield Issue(IssueCode.REPLICA_NOT_REPLICATING, row.name, text)

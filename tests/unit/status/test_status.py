@@ -364,6 +364,22 @@ def test_replicas_that_are_connected_but_do_not_acknowledge(seconds, full, is_sh
     assert (("db1", "acks-short") in codes(found), found.health is Health.CRITICAL) == (is_short, is_short)
 
 
+@pytest.mark.parametrize(
+    ("error", "full", "expected"),
+    [
+        (1114, "/data", {"disk-full"}),
+        (1114, "", {"replica-not-replicating"}),
+        (1062, "/data", {"disk-full", "replica-not-replicating"}),
+    ],
+)
+def test_an_applier_that_a_full_disk_has_stopped_is_no_second_problem(error, full, expected):
+    answers = with_replica(applier_error="it has failed")
+    mysql = answers["db3"].report.mysql
+    seen = replace(mysql.observation, channel=replace(mysql.observation.channel, applier_error_code=error))
+    answers["db3"] = with_mysql(answers["db3"], replace(mysql, disk_full=full, observation=seen))
+    assert {code for name, code in codes(status(answers)) if name == "db3"} == expected
+
+
 def test_asynchronous_durability_counts_what_no_replica_has():
     answers = healthy(state=cluster_state(required_acks=0))
     answers["db1"] = with_mysql(answers["db1"], primary_mysqld(executed=120, required_acks=0))
