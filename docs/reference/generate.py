@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+import copy
+from collections import Counter
+from collections.abc import Callable, Iterable
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, Final
@@ -12,22 +14,24 @@ import msgspec
 import typer
 from prometheus_client.parser import text_string_to_metric_families
 
-from raftctl.cli.main import app
+from raftctl.cli.main import _HEADINGS, app
+from raftctl.cluster.events import Severity
 from raftctl.cluster.request_bodies import PauseRequest, RevokeRequest, SettingsRequest
 from raftctl.cluster.state import Engine, Member, MemberRole
 from raftctl.controller.api import authority, metrics
 from raftctl.controller.api.routes import PLANNED, Api
-from raftctl.inventory.load import GROUP_SETTINGS, SETTINGS
 from raftctl.monitoring.prometheus import alert_of
 from raftctl.mysql.requirements.row import Requirement
+from raftctl.mysql.requirements.table import requirements as requirements_of
 from raftctl.mysql.requirements.table import sections
-from raftctl.mysql.server_config import member_settings, render
+from raftctl.mysql.server_config import When, member_settings, render
 from raftctl.reports.facts import FaultTolerance, VipReport
 from raftctl.reports.group_view import GroupView
 from raftctl.reports.observation import SemiSync
 from raftctl.reports.vitals import Gauge, Part
 from raftctl.status.build import build_status
 from raftctl.status.catalogue import IssueCode
+from raftctl.status.entry import Topic
 from raftctl.status.history import Failover
 from raftctl.status.model import BackupRow, SourceRow, SourceState, WitnessLogRow
 
@@ -76,57 +80,123 @@ _PATHS: Final = {
     "/v1/sources/remove": "end the channel of a source",
     "/v1/access/recovered": "for `raftctl access recover`: note it in the history",
     "/v1/commands/init": "for `raftctl bootstrap`: create the cluster",
-    "/v1/pre-stop": "for the host itself: before mysqld stops, switch over, or let commits do without this replica",
+    "/v1/pre-stop": "before mysqld stops, switch over, or let commits do without this replica",
     "/v1/pre-stop/turn": "announce that mysqld stops; refused while the stop should wait for another member's return",
     "/v1/introduce": "for a host that was added while this one was off: accept its Raft messages if there is no leader",
 }
+_CALLERS: Final = {
+    authority.EVERYBODY: "For everybody, without a certificate",
+    authority.READERS: "For viewers, operators, members and the administrator",
+    authority.OPERATORS: "For operators and the administrator",
+    authority.ADMINISTRATOR_ONLY: "For the administrator",
+    frozenset({authority.Caller.OWN_HOST}): "For the controller's own host",
+    frozenset({authority.Caller.STRANGER}): "For a host that the controller does not know",
+}
+_FREQUENT: Final = {"--dry-run": "Print the plan and change nothing.", "--yes": "Do not ask for confirmation."}
 
 
 def commands() -> str:
-    root = typer.main.get_command(app)
-    text = "# Commands\n\nThis is what `raftctl COMMAND --help` prints.\n"
-    for path, command in _walk(root, ("raftctl",)):
-        context = click.Context(root, info_name="raftctl")
-        for name in path[1:]:
-            context = click.Context(command, info_name=name, parent=context)
-        context.max_content_width = context.terminal_width = WIDTH
-        shown = "\n".join(line.rstrip() for line in command.get_help(context).splitlines())
-        text += f"\n## {' '.join(path)}\n\n```text\n{shown}\n```\n"
+    root: Any = typer.main.get_command(app)
+    index = "".join(
+        f"| {heading.removeprefix('Commands ')} | {', '.join(f'[{name}](#raftctl-{name})' for name in names)} |\n"
+        for heading, names in _HEADINGS.items()
+    )
+    program = copy.copy(root)
+    program.format_commands = lambda *_: None
+    text = f"""# Commands
+
+| commands | |
+|---|---|
+{index}
+This page has what `raftctl COMMAND --help` prints, without the repetitions. Each command takes `--help` and the
+[common options](#raftctl). Its usage line shows whether it also takes these:
+
+| option | meaning |
+|---|---|
+| `--dry-run` | {_FREQUENT["--dry-run"]} |
+| `-y`, `--yes` | {_FREQUENT["--yes"]} |
+
+## raftctl
+
+{_help(program, "raftctl")}"""
+    for name, command in _listed_commands(root).items():
+        text += f"\n## raftctl {name}\n\n"
+        if not (group := _listed_commands(command)):
+            text += _own_help(command, f"raftctl {name}", said=root.params)
+            continue
+        shared = _shared_arguments(group.values())
+        text += f"{_description(command)[0]}\n"
+        text += "".join(f"\n- `{one.metavar}`: {one.help}" for one in shared) + ("\n" if shared else "")
+        for verb, below in group.items():
+            path = f"raftctl {name} {verb}"
+            text += f"\n### {path}\n\n{_own_help(below, path, said=[*root.params, *shared])}"
     return text
 
 
-def _walk(command: Any, path: tuple[str, ...]) -> Iterator[tuple[tuple[str, ...], Any]]:
-    yield path, command
-    for name, below in getattr(command, "commands", {}).items():
-        if not below.hidden:
-            yield from _walk(below, (*path, name))
+def _listed_commands(group: Any) -> dict[str, Any]:
+    return {name: command for name, command in getattr(group, "commands", {}).items() if not command.hidden}
+
+
+def _shared_arguments(group: Iterable[Any]) -> list[Any]:
+    """Return the arguments that three or more commands of a group have."""
+    alike: dict[tuple[str, str], list[Any]] = {}
+    for command in group:
+        for one in command.params:
+            if one.param_type_name == "argument":
+                alike.setdefault((one.metavar, one.help), []).append(one)
+    return [same[0] for same in alike.values() if len(same) >= 3]
+
+
+def _help(command: Any, path: str) -> str:
+    context = click.Context(command, info_name=path, terminal_width=WIDTH, max_content_width=WIDTH)
+    shown = "\n".join(line.rstrip() for line in command.get_help(context).splitlines())
+    return f"```text\n{shown}\n```\n"
+
+
+def _description(command: Any) -> list[str]:
+    return [" ".join(paragraph.split()) for paragraph in command.help.split("\n\n")]
+
+
+def _own_help(command: Any, path: str, *, said: Iterable[Any]) -> str:
+    """Return the help without the parameters that the page has `said`, and without an example of the bare command."""
+    known = [_as_shown(one) for one in said]
+    frequent = [one for one in command.params if any((name, one.help) in _FREQUENT.items() for name in one.opts)]
+    own = copy.copy(command)
+    own.params = [one for one in command.params if one not in frequent and _as_shown(one) not in known]
+    own.add_help_option = False
+    own.help = "\n\n".join(part for part in _description(command) if part != f"Example: {path}")
+    options, *arguments = command.collect_usage_pieces(None)
+    usage = [options, *(f"[{max(one.opts, key=len)}]" for one in frequent), *arguments]
+    own.collect_usage_pieces = lambda _: usage
+    return _help(own, path)
+
+
+def _as_shown(parameter: Any) -> tuple[Any, str]:
+    return parameter.metavar if parameter.param_type_name == "argument" else parameter.opts, parameter.help
 
 
 def settings() -> str:
-    changeable, in_group = (", ".join(f"`{name}`" for name in names) for names in (SETTINGS, GROUP_SETTINGS))
     mysql = member_settings(
         version=(9, 7, 0), server_id=1, report_host="192.0.2.11", report_port=3306, admin_port=33062
     )
     defaults = ", ".join(f"`{setting.variable}`" for setting in mysql if setting.is_default and not setting.outlives)
+    explained = {row.name for row in requirements_of(Engine.SEMI_SYNC)}
+    lines = [one._replace(why="") if one.variable in explained else one for one in mysql if not one.is_correction]
     return f"""# Settings
 
-All settings are in the inventory, an Ansible file. This is `inventory.example.yaml`, which shows every setting and its
-default as a comment.
+All settings are in the inventory, an Ansible file. `bootstrap` reads the section `raftctl:` when it creates the
+cluster. Afterwards the cluster's own log has the settings, and [`raftctl config apply`](../operate/operations.md#settings)
+changes [those that `config set` lists](commands.md#raftctl-config-set). To change `backup`, `publish`, `notify` or
+`hooks`, edit the inventory and run `bootstrap` again.
 
-`bootstrap` reads the section `raftctl:` when it creates the cluster. Afterwards the cluster's own log has the settings:
-`raftctl config show` lists them, and [`raftctl config apply`](../operate/operations.md#settings) or
-`raftctl config set` changes {changeable}.
-With `engine: group`, it also changes {in_group}.
-It sets [MySQL variables](../operate/operations.md#mysql-variables) as `mysqld.NAME`.
-To change `backup`, `publish`, `notify` or `hooks`, edit the inventory and run `bootstrap` again.
-
-`bootstrap` warns if the inventory names another value than the cluster has. It changes a running cluster's setting
-only if an upgrade has brought a safer default. Its plan shows that change, which it makes only in a healthy cluster.
-It keeps:
+`bootstrap` changes another setting of a running cluster only if an upgrade has brought a safer default, and only while
+the cluster is healthy. It keeps:
 
 - a value that the inventory names, or named when the cluster was created;
 - a value that a person has set, with `raftctl config`, `force-members` or the [API](api.md), even if the setting
   had it already.
+
+This is `inventory.example.yaml`:
 
 ```yaml
 {(ROOT / "inventory.example.yaml").read_text()}```
@@ -141,11 +211,11 @@ These are only defaults: {defaults}.
 To choose your own value, set it in your option file and run `raftctl bootstrap`, or use `SET PERSIST`.
 
 ```ini
-{render(setting for setting in mysql if not setting.is_correction)}```
+{render(lines)}```
 
-[Requirements](requirements.md#settings-that-bootstrap-repairs) lists further settings, which only replace a harmful
-value.
-"""
+[Requirements](requirements.md#settings-that-bootstrap-repairs) gives the reasons for the settings without a comment, and
+lists further ones, which only replace a harmful value.
+"""  # noqa: E501
 
 
 def requirements() -> str:
@@ -170,20 +240,43 @@ These settings need no change: `binlog_row_image`, `binlog_checksum`,
         for engine, section in zip(Engine, alike, strict=True):
             for row in section.rows:
                 rows.setdefault(row.name, {})[engine] = row
-        text += (
-            f"\n## {alike[0].title}\n\n| name | violated if | why it matters | follows | fix |\n|---|---|---|---|---|\n"
-        )
-        text += "".join(_requirement(by_engine) for by_engine in rows.values())
+        text += f"\n## {alike[0].title}\n\n"
+        if all(row.when for section in alike for row in section.rows):
+            text += _REPAIRS + "".join(map(_repair, rows.values()))
+        else:
+            text += "| name | violated if | why it matters | follows | fix |\n|---|---|---|---|---|\n"
+            text += "".join(map(_requirement, rows.values()))
     return text
 
 
-def _requirement(by_engine: dict[Engine, Requirement]) -> str:
+_REPAIRS: Final = f"""`raftctl bootstrap` repairs each of these. The last column says how a running server gets the value:
+
+- *{When.ONLINE}*: at once, by `SET GLOBAL`.
+- *{When.NEXT_START}*: it matters only while mysqld starts, or the controller sets it at run time.
+- *{When.RESTART_LATER}*: by a restart, which waits if it would stop writes.
+- *{When.RESTART_REPLICA}*: by a restart, which the primary does not need.
+- *{When.RESTART}*: by a restart, without which no member works.
+
+| name | violated if | needed so that | takes effect |
+|---|---|---|---|
+"""  # noqa: E501
+
+
+def _name(by_engine: dict[Engine, Requirement]) -> str:
     (engine, row), *others = by_engine.items()
-    follows = row.consequence + (f": {row.when}" if row.when else "")
-    follows += "".join(f" (`engine: {name}`: {other.when})" for name, other in others if other.when is not row.when)
-    follows += "; refuse a server that is no member yet" if row.refuses_new else ""
-    only = "" if others else f" (`engine: {engine}`)"
-    return f"| `{row.name}`{only} | {row.violated_if} | {row.why} | {follows} | {row.fix} |\n"
+    return f"`{row.name}`" + ("" if others else f" (`engine: {engine}`)")
+
+
+def _requirement(by_engine: dict[Engine, Requirement]) -> str:
+    row, *_ = by_engine.values()
+    follows = row.consequence + ("; refuse a server that is no member yet" if row.refuses_new else "")
+    return f"| {_name(by_engine)} | {row.violated_if} | {row.why} | {follows} | {row.fix} |\n"
+
+
+def _repair(by_engine: dict[Engine, Requirement]) -> str:
+    row, *_ = by_engine.values()
+    others = "".join(f" (`engine: {name}`: {one.when})" for name, one in by_engine.items() if one.when is not row.when)
+    return f"| {_name(by_engine)} | {row.violated_if} | {row.why.removeprefix('so that ')} | {row.when}{others} |\n"
 
 
 def api() -> str:
@@ -202,27 +295,26 @@ address. A refused request gets 409, with `reason` and `text`. `causes` has the 
 that text, if the planner refused. `?dry_run=1` shows the plan of the
 requests marked *plan*. A missing, revoked or expired certificate gets 401, and one with too few rights 403. An
 operator's `by` is ignored, and `accept_data_loss` is for the administrator.
-
-| request | who may send it | does | JSON body |
-|---|---|---|---|
 """
     node: Any = SimpleNamespace(config=SimpleNamespace(monitoring=True))
     routes = Api(node).application().router.routes()
     known = sorted({(route.method, route.resource.canonical) for route in routes if route.resource})
     for path in _PATHS:
         assert any(path == other for _, other in known), f"{path} is no path of the API"
+    tables: dict[str, list[tuple[str, str]]] = {title: [] for title in _CALLERS.values()}
     for method, path in sorted(known, key=lambda one: list(_PATHS).index(one[1])):
         if method in ("GET", "POST"):
             does = _PATHS[path] + (" (*plan*)" if path in PLANNED else "")
-            text += f"| `{method} {path}` | {_who(method, path)} | {does} | {_body(path)} |\n"
+            tables[_CALLERS[authority.may_call(method, path)]].append((f"| `{method} {path}` | {does} |", _body(path)))
+    for title, rows in tables.items():
+        text += f"\n## {title}\n\n"
+        if any(body for _, body in rows):
+            text += "| request | does | JSON body |\n|---|---|---|\n" + "".join(
+                f"{row} {body} |\n" for row, body in rows
+            )
+        else:
+            text += "| request | does |\n|---|---|\n" + "".join(f"{row}\n" for row, _ in rows)
     return text
-
-
-def _who(method: str, path: str) -> str:
-    allowed = authority.may_call(method, path)
-    if allowed == authority.EVERYBODY:
-        return "everybody"
-    return ", ".join(sorted(caller.value for caller in allowed)).replace("own-host", "the host itself")
 
 
 def _body(path: str) -> str:
@@ -270,20 +362,29 @@ def metrics_page() -> str:
     for family in text_string_to_metric_families(metrics.render(sample).decode()):
         name = family.name + ("_total" if family.type == "counter" else "")
         labels = ", ".join(f"`{label}`" for label in family.samples[0].labels)
-        rows.append(f"| `{name}` | {family.type} | {labels} | {family.documentation} |")
+        kind = "" if family.type == "gauge" else f" ({family.type})"
+        rows.append(f"| `{name}`{kind} | {labels} | {family.documentation} |")
     return f"""# Metrics
 
 Prometheus reads them from `https://HOST:8008/metrics` on each member, without a client certificate.
 [Monitoring](../operate/monitoring.md) has the scrape configuration, alert rules and a dashboard.
 
 The metrics from `raftctl_health` to `raftctl_required_acknowledgements` describe the whole cluster, as this controller
-sees it: [choose one view](../operate/monitoring.md#your-own-queries). A summary has the series `_sum` and `_count`.
-The metrics `raftctl_group_...` exist only with `engine: group`.
+sees it: [choose one view](../operate/monitoring.md#your-own-queries). The metrics `raftctl_group_...` exist only with
+`engine: group`. A metric is a gauge unless it is marked otherwise, and a summary has the series `_sum` and `_count`.
 
-| metric | type | labels | meaning |
-|---|---|---|---|
+| metric | labels | meaning |
+|---|---|---|
 {chr(10).join(rows)}
 """
+
+
+_SEVERITIES: Final = {
+    Severity.CRITICAL: "writes do not work, or are not safe",
+    Severity.WARNING: "something needs attention",
+    Severity.INFO: "work is under way",
+}
+_NEVER: Final = "never: no controller reports it"
 
 
 def problems() -> str:
@@ -296,9 +397,9 @@ its effects and of other problems. A cause is as severe as the worst of its effe
 Lines of `status --all` that end with the name of a [requirement](requirements.md) are *notices*. They do not change
 the cluster's health. In JSON they are in `notices`.
 """
-    for title, critical in (("Writes do not work, or are not safe", True), ("Something needs attention", False)):
-        text += f"\n## {title}\n\n| code | meaning | what to do |\n|---|---|---|\n"
-        for entry in (code.entry for code in IssueCode if code.critical is critical):
+    for severity, title in _SEVERITIES.items():
+        text += f"\n## {severity.capitalize()}: {title}\n\n| code | meaning | what to do |\n|---|---|---|\n"
+        for entry in (code.entry for code in IssueCode if code.entry.severity is severity):
             cases = [f"If {form.when}: {form.advice}" for form in entry.cases.values() if form.advice != entry.advice]
             advice = ". ".join(filter(None, [entry.advice, entry.manual, *cases]))
             advice = advice.replace(": {detail}", " with the SQL that `status` prints")
@@ -308,32 +409,76 @@ the cluster's health. In JSON they are in `notices`.
     return f"""{text}
 ## Checks, messages and alerts
 
-- A `critical` code makes the cluster's health `critical`, any other `degraded`. `check` warns of `info` too,
-  because redundancy is missing meanwhile; messages and alerts call it `info`.
-- `raftctl check all` reports every code, and `availability` all but those of `backup`, the forecast and slow members.
-  `no-quorum` and
-  `quorum-unknown` are CRITICAL in every topic. For lag, `-w` and `-c` decide.
-- A message comes sooner if another one is sent anyway. A lost member's way back is not told.
-- An alert has the labels `cluster`, `code`, `severity`, and `member` unless it concerns the whole cluster.
-  `RaftctlTwoWritable` also fires if only Prometheus reaches both servers. Controllers do not know the inventory, so a
-  host that is only there fires `RaftctlScrapeFailing`, and not `RaftctlNotAMember`.
+A critical code makes the cluster's health `critical`, and any other `degraded`.
 
-| code | severity | topic of `check` | message after | alert | may follow from the loss of |
-|---|---|---|---|---|---|
-{"".join(map(_reporting, sorted(IssueCode)))}"""
+### Topics of check
+
+`raftctl check all` reports every code. It warns of `info` too, because redundancy is missing meanwhile. `no-quorum` and
+`quorum-unknown` are CRITICAL in every topic. For lag, `-w` and `-c` decide.
+
+{_topics()}
+### When a message is sent
+
+A problem must last this long, unless another message is sent anyway. The stages of a lost member's return are not
+reported.
+
+{_delays(_message_delay)}
+### When an alert fires
+
+An alert is named after its code: `acks-short` fires `RaftctlAcksShort`. It has the labels `cluster`, `code`,
+`severity`, and `member` unless it concerns the whole cluster.
+
+{_delays(_alert_delay)}
+{_suppressions()}
+- `RaftctlTwoWritable` also fires if only Prometheus reaches both servers.
+- Controllers do not know the inventory, so a host that is only there fires `RaftctlScrapeFailing`, and not
+  `RaftctlNotAMember`.
+"""
 
 
-def _reporting(code: IssueCode) -> str:
-    entry, rule = code.entry, alert_of(code)
-    seconds = entry.message_after_seconds
-    message = "as an event of the history" if seconds is None else f"{seconds:g}s"
-    alert = f"`{rule['alert']}` after {rule['for']}"
-    if entry.alert_unless:
-        alert += f", but not with `{entry.alert_unless}`"
-    if entry.alert_after is None:  # no controller reports it
-        message = alert = "none"
-    follows = ", ".join(loss.value for loss in entry.follows)
-    return f"| {code} | {entry.severity} | {', '.join(entry.topics)} | {message} | {alert} | {follows} |\n"
+def _listed(codes: Iterable[IssueCode]) -> str:
+    return ", ".join(f"`{code}`" for code in sorted(codes))
+
+
+def _topics() -> str:
+    by_topic = {topic: _listed(code for code in IssueCode if topic in code.entry.topics) for topic in Topic}
+    left_out = (code for code in IssueCode if not code.entry.concerns_availability)
+    beside_backups = _listed(code for code in left_out if Topic.BACKUP not in code.entry.topics)
+    by_topic[Topic.AVAILABILITY] = f"all codes except those of `backup` and these: {beside_backups}"
+    rows = "".join(f"| `{topic}` | {codes} |\n" for topic, codes in by_topic.items() if codes)
+    return f"| topic | codes |\n|---|---|\n{rows}"
+
+
+def _message_delay(code: IssueCode) -> str:
+    if code.entry.alert_after is None:
+        return _NEVER
+    if (seconds := code.entry.message_after_seconds) is None:
+        return "sent as an event of the history"
+    return f"{seconds / 3600:g}h" if seconds >= 3600 else f"{seconds:g}s"
+
+
+def _alert_delay(code: IssueCode) -> str:
+    return _NEVER if code.entry.alert_after is None else str(alert_of(code)["for"])
+
+
+def _delays(delay_of: Callable[[IssueCode], str]) -> str:
+    """Return a table with the usual delays, and the codes that have another one."""
+    critical, other = (
+        Counter(delay_of(code) for code in IssueCode if code.critical is is_critical).most_common(1)[0][0]
+        for is_critical in (True, False)
+    )
+    unusual: dict[str, list[IssueCode]] = {}
+    for code in IssueCode:
+        if delay_of(code) != (critical if code.critical else other):
+            unusual.setdefault(delay_of(code), []).append(code)
+    rows = [f"| critical ones, unless listed below | {critical} |", f"| others, unless listed below | {other} |"]
+    rows += [f"| {_listed(codes)} | {delay} |" for delay, codes in unusual.items()]
+    return "| codes | after |\n|---|---|\n" + "".join(f"{row}\n" for row in rows)
+
+
+def _suppressions() -> str:
+    unless = {code: code.entry.alert_unless for code in IssueCode if code.entry.alert_unless}
+    return "\n".join(f"- `{code}` fires no alert while the cluster has `{other}`." for code, other in unless.items())
 
 
 PAGES: Final[dict[str, Callable[[], str]]] = {

@@ -146,7 +146,8 @@ def test_the_man_page_has_every_command_and_option() -> None:
     command = ["man", "--warnings", "--local-file", built_bundle() / "share/man/man1/raftctl.1"]
     done = subprocess.run(command, env=os.environ | {"MANWIDTH": "200"}, capture_output=True, text=True, timeout=60)
     assert (done.returncode, done.stderr) == (0, "")
-    names = re.findall(r"(?m)(?<=^## )raftctl.*|(?<=^  )--[a-z-]+", (ROOT / "docs/reference/commands.md").read_text())
+    page = (ROOT / "docs/reference/commands.md").read_text()
+    names = re.findall(r"(?m)(?<=## )raftctl.*|(?:(?<=^  )|(?<= \[))--[a-z-]+", page)
     assert "raftctl member add" in names
     assert [name for name in names if name not in done.stdout] == []
 

@@ -6,8 +6,12 @@ import re
 from pathlib import Path
 
 import pytest
+import typer
 
 from docs.reference.generate import DO_NOT_EDIT, HERE, PAGES, ROOT
+from raftctl.cli.main import app
+from raftctl.monitoring.prometheus import alert_of
+from raftctl.status.catalogue import IssueCode
 from tests.support.programs import recovery_page
 
 # What a DBA searches for, under the guide that answers it.
@@ -56,6 +60,25 @@ SEARCH_TERMS = {
 def test_a_reference_page_is_what_the_code_says(name: str) -> None:
     """After a change of the code: `make reference`."""
     assert (HERE / name).read_text() == DO_NOT_EDIT + PAGES[name]()
+
+
+def test_each_option_of_a_command_is_in_its_section_or_a_common_one() -> None:
+    sections = dict(re.findall(r"(?ms)^#+ (raftctl[^\n]*)\n(.*?)(?=^#|\Z)", (HERE / "commands.md").read_text()))
+    common = sections["raftctl"].partition("Common options:")[2]
+    waiting, missing = [("raftctl", typer.main.get_command(app))], []
+    for path, command in waiting:
+        waiting += [(f"{path} {name}", one) for name, one in getattr(command, "commands", {}).items() if not one.hidden]
+        shown = re.findall(r"--[a-z-]+", sections[path] + common)
+        options = [name for one in command.params if not one.hidden for name in one.opts if name.startswith("--")]
+        missing += [(path, name) for name in options if name not in shown]
+    assert {path for path, _ in waiting} == set(sections)
+    assert missing == []
+
+
+def test_each_alert_is_named_after_its_code_as_the_page_says() -> None:
+    assert alert_of(IssueCode.ACKS_SHORT)["alert"] == "RaftctlAcksShort"
+    named = {code: "Raftctl" + "".join(word.capitalize() for word in code.split("-")) for code in IssueCode}
+    assert {code: alert_of(code)["alert"] for code in IssueCode} == named
 
 
 def test_a_test_runs_every_code_block_of_the_page_about_recovery() -> None:
