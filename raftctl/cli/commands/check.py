@@ -19,8 +19,7 @@ lazy from raftctl.client.overview import Statuses
 lazy from raftctl.status.entry import Topic
 
 CHECKS = (
-    "quorum, primary, replication, lag, controllers, backup, source, "
-    "availability (all but backup, source and forecast) or all"
+    "quorum, primary, replication, lag, controllers, backup, source, availability (what holds up an operation) or all"
 )
 _LAG = "Limit for the replication lag, in seconds"
 

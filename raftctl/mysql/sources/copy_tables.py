@@ -124,10 +124,11 @@ def _with_labels(create: str, column: Column, in_hex: dict[int, str]) -> str:
 
 
 def _with_exact_default(conn: Connection, table: str, create: str, column: Column) -> str:
-    """MySQL prints six digits of a FLOAT's default. It tells the others only for a table that has a row."""
+    """MySQL prints six digits of a FLOAT's default. DEFAULT() has all, but needs a row, which the table may lack."""
     name = quoted(column.name)
     found = re.search(rf"(?m)^  {re.escape(name)} float[a-zA-Z ]* DEFAULT '([^']+)'", create)
     if found is None:
         return create
-    exact = conn.scalar(f"SELECT CAST(DEFAULT({name}) AS DOUBLE) FROM {table} LIMIT 1")  # noqa: S608 (quoted names)
+    row = f"SELECT copied.{name} FROM (SELECT 1) AS one LEFT JOIN {table} AS copied ON FALSE LIMIT 1"  # noqa: S608
+    exact = conn.scalar(f"SELECT CAST(DEFAULT({name}) AS DOUBLE) FROM ({row}) AS one_row")  # noqa: S608 (quoted names)
     return create if exact is None else f"{create[: found.start(1)]}{exact!r}{create[found.end(1) :]}"

@@ -68,6 +68,14 @@ def test_a_value_that_the_primary_cannot_take_is_an_error_and_no_null(member, lo
         assert conn.scalar("SELECT COUNT(*) FROM small.`o;d` WHERE id = 2") == 0
 
 
+@pytest.mark.parametrize("nullable", ["NULL", "NOT NULL"])
+def test_an_empty_table_keeps_every_digit_of_a_floats_default(member, nullable):
+    with member.root() as conn:
+        conn.execute("DROP TABLE IF EXISTS t.vacant")
+        conn.execute(f"CREATE TABLE t.vacant (f FLOAT {nullable} DEFAULT 151.20929)")
+        assert b"DEFAULT '151.20928955078125'" in b"".join(dump(conn, TableName("t", "vacant")))
+
+
 def test_a_mistake_prints_nothing(member):
     with member.root() as conn, pytest.raises(RefusedError):
         next(dump(conn, TableName("t", "none")))
