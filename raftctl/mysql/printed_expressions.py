@@ -5,7 +5,8 @@ MySQL keeps an expression as it has printed it, and prints it again at each ALTE
 - the session's ANSI_QUOTES and sql_quote_show_create, for the quotes around a name;
 - the client's character set, with which each string is marked;
 - the series of MySQL, for `utf8` and for the word before a date or time;
-- whether the table has been altered or copied, for the case of a name and for the constants of comparisons."""
+- whether the table has been altered or copied, for the case of a name, for the constants of comparisons, and for
+  `x between 5 and 5`, which becomes `x = 5`."""
 
 from __future__ import annotations
 
@@ -57,7 +58,7 @@ def is_constant(side: str, columns: Collection[str]) -> bool:
 
 
 def with_compared(expression: str, convert: Callable[[str, str], str]) -> str:
-    """Replace each side of each comparison by `convert(the side, the other side)`.
+    """Replace each side of each comparison by `convert(the side, the other side)`, and a range of one value by `=`.
 
     MySQL prints a comparison in parentheses of its own. Each level here alternates between operands and operators."""
     levels = [[""]]
@@ -68,6 +69,8 @@ def with_compared(expression: str, convert: Callable[[str, str], str]) -> str:
             parts = levels.pop()
             for one, other in _compared(parts, function=levels[-1][-1]):
                 parts[one] = convert(parts[one], parts[other])
+            if parts[1::2] == [" between ", " and "] and parts[2] == parts[4]:
+                parts = [parts[0], " = ", parts[2]]
             levels[-1][-1] += f"({''.join(parts)})"
         elif found["operator"]:
             levels[-1] += [found[0], ""]

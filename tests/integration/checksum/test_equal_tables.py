@@ -113,6 +113,21 @@ def test_a_table_that_only_some_members_have_altered(servers: Servers) -> None:
     assert differences(servers) == set()
 
 
+def test_a_range_of_one_value_equals_the_comparison_that_mysql_makes_of_it(servers: Servers) -> None:
+    table = """CREATE TABLE t (i INT, b BIGINT, s CHAR(1), CHECK (b > 0 AND i {} 5 AND 5),
+        CHECK (i > 0 OR b BETWEEN '7' AND 7), c INT AS (IF(s BETWEEN 'a' AND 'a', 1, 0)))"""
+    everywhere(servers, table.format("BETWEEN"))
+    (dumped,) = servers["8.0"].sql("SHOW CREATE TABLE d.t")
+    assert "(`i` between 5 and 5)" in dumped["Create Table"]
+    only_on(servers["8.4"], "DROP TABLE t", dumped["Create Table"])
+    only_on(servers["9"], "ALTER TABLE t FORCE")
+    assert differences(servers) == set()
+
+    only_on(servers["9"], "DROP TABLE t", table.format("NOT BETWEEN"))
+    parts = ("check ((b > 0) and (i = 5))", "check ((b > 0) and (i not between 5 and 5))")
+    assert differences(servers) == {("9", "d.t", *parts)}
+
+
 def test_another_constant_or_string_is_still_a_difference(servers: Servers) -> None:
     table = """CREATE TABLE t (b BIGINT, t TIME, s CHAR(9), c INT AS (t > '{}'), d CHAR(9) AS (CONCAT(s, '{}')),
         CHECK (b > {})) PARTITION BY LIST COLUMNS (s) (PARTITION p VALUES IN ('{}'))"""
