@@ -12,6 +12,7 @@ import shutil
 import stat
 import subprocess
 import sys
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
@@ -20,11 +21,13 @@ from raftctl.errors import UsageError
 from raftctl.inventory.groups import Origin
 from raftctl.inventory.limits import FILE_BYTES_MAX
 from raftctl.inventory.yaml_file import UnsafeText, VaultText, as_typed
-from raftctl.text_files import decoded, read_bytes
+from raftctl.text_files import decoded, read_bytes, read_start
 
 _SECONDS: Final = 60.0  # a dynamic inventory may call a slow cloud API
 
 HASH_BEHAVIOUR: Final = "hash_behaviour"
+VARS_PLUGINS: Final = "vars_plugins_enabled"
+VARIABLE_DIRECTORIES: Final = ("group_vars", "host_vars")
 # The variable that a setting is the default of: (environment variable, section, key).
 _SETTINGS: Final = {
     "ansible_user": ("ANSIBLE_REMOTE_USER", "defaults", "remote_user"),
@@ -35,12 +38,24 @@ _SETTINGS: Final = {
     "ansible_ssh_extra_args": ("ANSIBLE_SSH_EXTRA_ARGS", "ssh_connection", "ssh_extra_args"),
     "ansible_python_interpreter": ("ANSIBLE_PYTHON_INTERPRETER", "defaults", "interpreter_python"),
     HASH_BEHAVIOUR: ("ANSIBLE_HASH_BEHAVIOUR", "defaults", "hash_behaviour"),
+    VARS_PLUGINS: ("ANSIBLE_VARS_ENABLED", "defaults", "vars_plugins_enabled"),
 }
+
+
+class _ListingError(UsageError):
+    """`ansible-inventory` has ended with an error."""
 
 
 def listed(path: Path) -> dict[str, Any]:
     """Return what `ansible-inventory` finds in `path`, structured like a YAML inventory. Raises UsageError."""
-    output = _run("ansible-inventory", ["--inventory", str(path), "--list", "--export"], path)
+    arguments = ["--inventory", str(path), "--list", "--export"]
+    try:
+        output = _run("ansible-inventory", arguments, path)
+    except _ListingError:
+        # One bad file of variables fails the whole list. raftctl reads these files too, and finds whom it concerns.
+        if not _can_list_without_variables(path):
+            raise
+        output = _run("ansible-inventory", arguments, path, _without_variable_files())
     try:
         found = json.loads(output, object_hook=_tagged, parse_float=as_typed)
     except ValueError as error:
@@ -58,6 +73,19 @@ def listed(path: Path) -> dict[str, Any]:
     return groups
 
 
+def _can_list_without_variables(path: Path) -> bool:
+    """With `use_vars_plugins`, the plugin `constructed` makes its groups from these files."""
+    has_files = any(os.path.lexists(path.parent / name) for name in VARIABLE_DIRECTORIES)
+    return has_files and "use_vars_plugins" not in decoded(read_start(path, FILE_BYTES_MAX))
+
+
+def _without_variable_files() -> dict[str, str]:
+    """Return the environment in which Ansible skips `group_vars` and `host_vars`, but no other plugin's variables."""
+    enabled = origin.value.split(",") if (origin := configured().get(VARS_PLUGINS)) else []
+    others = (name for name in enabled if name.strip(" '\"").rpartition(".")[2] != "host_group_vars")
+    return {_SETTINGS[VARS_PLUGINS][0]: ",".join(others)}
+
+
 def decrypted(path: Path) -> bytes:
     """Return the content of a file that Ansible Vault has encrypted. Raises UsageError."""
     return _run("ansible-vault", ["decrypt", "--output", "-", str(path.absolute())], path)
@@ -69,7 +97,7 @@ def _tagged(value: dict[str, Any]) -> Any:
     return VaultText() if "__ansible_vault" in value else value
 
 
-def _run(name: str, arguments: list[str], path: Path) -> bytes:
+def _run(name: str, arguments: list[str], path: Path, environment: Mapping[str, str] | None = None) -> bytes:
     program = shutil.which(name) or shutil.which(name, path=Path(sys.executable).parent)
     if program is None:
         raise UsageError(
@@ -80,7 +108,8 @@ def _run(name: str, arguments: list[str], path: Path) -> bytes:
             [program, *arguments],
             stdin=subprocess.DEVNULL,
             capture_output=True,
-            env=os.environ | {"ANSIBLE_INVENTORY_UNPARSED_FAILED": "true", "ANSIBLE_NOCOLOR": "true"},
+            env=os.environ
+            | {"ANSIBLE_INVENTORY_UNPARSED_FAILED": "true", "ANSIBLE_NOCOLOR": "true", **(environment or {})},
             timeout=_SECONDS,
             check=False,
             start_new_session=name == "ansible-vault",  # with a terminal, it would ask for the password of each file
@@ -94,7 +123,7 @@ def _run(name: str, arguments: list[str], path: Path) -> bytes:
             f"{path} is encrypted with Ansible Vault, and Ansible has no password that opens it",
             hint="set ANSIBLE_VAULT_PASSWORD_FILE, or vault_password_file in ansible.cfg",
         )
-    raise UsageError(
+    raise _ListingError(
         f"Ansible cannot read {path}",
         causes=[_reason(done.stderr.decode(errors="replace"))],
         hint=f"try `{name} -i {path} --list`. If a file is encrypted, set ANSIBLE_VAULT_PASSWORD_FILE",
@@ -108,7 +137,7 @@ def _reason(stderr: str) -> str:
 
 
 def configured() -> dict[str, Origin]:
-    """Return the defaults of the inventory's variables, and HASH_BEHAVIOUR. Raises UsageError."""
+    """Return the defaults of the inventory's variables, HASH_BEHAVIOUR and VARS_PLUGINS. Raises UsageError."""
     parser = configparser.ConfigParser(inline_comment_prefixes=(";",), interpolation=None, strict=False)
     if (path := _find()) is not None:
         try:

@@ -16,7 +16,7 @@ from typing import Any, Final
 from raftctl import presence
 from raftctl.errors import UsageError
 from raftctl.inventory import ansible
-from raftctl.inventory.ansible import HASH_BEHAVIOUR, configured
+from raftctl.inventory.ansible import HASH_BEHAVIOUR, VARIABLE_DIRECTORIES, VARS_PLUGINS, configured
 from raftctl.inventory.fields import mapping
 from raftctl.inventory.groups import ClusterFileError, GroupFault, GroupTree
 from raftctl.inventory.ini_file import SECTION, IniFile
@@ -41,11 +41,13 @@ def read_inventory(path: Path, *, skips_unreadable: bool = False) -> GroupTree:
     `skips_unreadable`: leave out the files of variables that this user cannot open, such as a vault."""
     defaults = configured()
     behaviour = defaults.pop(HASH_BEHAVIOUR, None)
+    defaults.pop(VARS_PLUGINS, None)
     tree = GroupTree(defaults=defaults, merges=behaviour is not None and behaviour.value == "merge")
     is_directory = presence.is_dir(path)
     for source in _files(path, _is_source):
-        data = read_start(source, FILE_BYTES_MAX + 1)
+        data = None
         try:
+            data = read_start(source, FILE_BYTES_MAX + 1)
             documents, faults = _documents(source, data, tree.groups)
             if faults and is_directory and not _seems_inventory(source, data):
                 raise faults[0].error
@@ -59,7 +61,7 @@ def read_inventory(path: Path, *, skips_unreadable: bool = False) -> GroupTree:
                 tree.add(document, name=str(source))
         tree.faults += faults
     base = path if is_directory else path.parent
-    directories = {kind: base / kind for kind in ("group_vars", "host_vars") if presence.is_dir(base / kind)}
+    directories = {kind: base / kind for kind in VARIABLE_DIRECTORIES if presence.is_dir(base / kind)}
     tree.finish(functools.partial(_variables, directories, skips_unreadable=skips_unreadable))
     return tree
 
@@ -68,10 +70,14 @@ def _is_source(entry: Path) -> bool:
     return not _NO_SOURCE.fullmatch(entry.name) and (presence.is_dir(entry) or presence.is_file(entry))
 
 
-def _seems_inventory(path: Path, data: bytes) -> bool:
-    """Whether an unreadable file in the inventory's directory may hold a cluster. A dump may mention anything."""
+def _seems_inventory(path: Path, data: bytes | None) -> bool:
+    """Whether an unreadable file in the inventory's directory may hold a cluster. A dump may mention anything.
+
+    `data` is None if the file cannot be opened."""
     if path.suffix in (*_YAML, ".ini"):
         return True
+    if data is None:
+        return path.suffix != ".sql"
     if len(data) > FILE_BYTES_MAX or path.suffix == ".sql":
         return not path.suffix
     text = decoded(data).lower()
@@ -131,10 +137,10 @@ def _files(path: Path, is_wanted: Callable[[Path], bool], depth: int = 0) -> Ite
     if depth > _DEPTH_MAX:
         raise UsageError(f"{path} is nested too deeply", hint="look for a symbolic link that forms a loop")
     try:
-        entries = sorted(path.iterdir())
-    except OSError as error:
-        raise UsageError(f"cannot read {path}: {error.strerror}") from None
-    for entry in filter(is_wanted, entries):
+        entries = sorted(filter(is_wanted, path.iterdir()))
+    except OSError as error:  # also for one entry, such as a link into another user's directory
+        raise UsageError(f"cannot read {error.filename or path}: {error.strerror}") from None
+    for entry in entries:
         yield from _files(entry, is_wanted, depth + 1)
 
 

@@ -12,8 +12,8 @@ import pytest
 
 from raftctl.errors import UsageError
 from raftctl.hosts.ssh.route import resolve
-from raftctl.inventory.load import load_inventory
-from raftctl.inventory.model import Inventory
+from raftctl.inventory.load import load_inventory, load_with_faults
+from raftctl.inventory.model import FaultyCluster, Inventory
 from raftctl.inventory.sources import read_inventory
 
 INI = """\
@@ -317,6 +317,35 @@ def test_a_dynamic_inventory(directory: Path) -> None:
     script = write(directory, {"cloud": f"#!/bin/sh\necho '{json.dumps(listed)}'\n"})
     script.chmod(0o755)
     assert [host.address for host in load_inventory(script).cluster().hosts] == ["192.0.2.11", "192.0.2.12"]
+
+
+@pytest.mark.parametrize("plugins", ["", "vars_plugins_enabled = ansible.builtin.host_group_vars, site"])
+def test_a_bad_file_beside_a_dynamic_inventory_stops_only_its_cluster(directory: Path, plugins: str) -> None:
+    listed = {name: {"hosts": [host]} for name, host in {"orders": "db2", "stock": "db7", "web": "web1"}.items()}
+    site = """from ansible.plugins.vars import BaseVarsPlugin
+class VarsModule(BaseVarsPlugin):
+    REQUIRES_ENABLED = True
+    def get_vars(self, loader, path, entities): return {"raftctl_zone": "of-the-plugin"}
+"""
+    files = {
+        "cloud": f"#!/bin/sh\necho '{json.dumps(listed | {'_meta': {'hostvars': {}}})}'\n",
+        "group_vars/stock.yml": "raftctl: [",
+        "group_vars/web.yml": "a: [",
+        "plugins/site.py": site,
+        "ansible.cfg": f"[defaults]\nvars_plugins = plugins\n{plugins}\n",
+    }
+    (script := write(directory, dict(files))).chmod(0o755)
+    found = load_with_faults(script)
+    (host,) = found.cluster("orders").hosts
+    assert (host.address, host.zone) == ("192.0.2.12", "of-the-plugin" if plugins else "")
+    assert isinstance(found.clusters["stock"], FaultyCluster)
+    assert ["group_vars/web.yml" in warning for warning in found.warnings] == [True]
+
+
+def test_groups_that_are_constructed_from_a_bad_file_are_not_guessed(directory: Path) -> None:
+    files = {"made.yml": "plugin: constructed\nuse_vars_plugins: true\n", "group_vars/all.yml": "a: ["}
+    with pytest.raises(UsageError, match=r"Ansible cannot read .*made\.yml"):
+        load_with_faults(write(directory, dict(files)).parent)
 
 
 def test_errors_have_the_same_paths_as_in_a_yaml_file(directory: Path) -> None:

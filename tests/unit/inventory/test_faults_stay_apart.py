@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import errno
+import os
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -67,6 +69,42 @@ def test_a_broken_file_concerns_its_own_cluster(tmp_path: Path, groups: Groups, 
     (tmp_path / file).parent.mkdir()
     (tmp_path / file).write_text("raftctl: {durability: [")
     assert faulty(written(tmp_path, groups)) == {"shop-2"}
+
+
+def deny(monkeypatch: pytest.MonkeyPatch, method: str, file: Path) -> None:
+    """Root may read everything, so a file's mode would not do."""
+    allowed = getattr(Path, method)
+
+    def guarded(path: Path, *arguments: Any, **options: Any) -> Any:
+        if path == file:
+            raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), str(path))
+        return allowed(path, *arguments, **options)
+
+    file.parent.mkdir(parents=True, exist_ok=True)
+    file.write_text("a: 1")
+    monkeypatch.setattr(Path, method, guarded)
+
+
+@pytest.mark.parametrize("method", ["open", "stat"])  # stat: a directory without x, or a link into one
+@pytest.mark.parametrize(
+    ("owner", "stopped"),
+    [("group_vars/web", set()), ("group_vars/stock", {"stock"}), ("host_vars/stock-db1", {"stock"})],
+)
+def test_a_denied_file_concerns_the_clusters_that_use_it(
+    tmp_path: Path, groups: Groups, monkeypatch: pytest.MonkeyPatch, method: str, owner: str, stopped: set[str]
+) -> None:
+    deny(monkeypatch, method, tmp_path / owner / "vault.yml")
+    assert faulty(written(tmp_path, groups | {"web": {"hosts": "web1"}})) == stopped
+
+
+def test_a_denied_source_stops_all_clusters_unless_it_is_a_dump(
+    tmp_path: Path, groups: Groups, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    deny(monkeypatch, "open", tmp_path / "dump.sql")
+    assert faulty(written(tmp_path, groups).parent) == set()
+    deny(monkeypatch, "open", tmp_path / "hosts.prod")
+    with pytest.raises(UsageError, match=r"hosts\.prod"):
+        load_with_faults(tmp_path)
 
 
 def test_a_faulty_group_concerns_the_clusters_that_get_its_variables(tmp_path: Path, groups: Groups) -> None:
