@@ -95,7 +95,7 @@ def _says_more(value: msgspec.Struct, known: msgspec.Struct) -> bool:
     """Whether 1.5.0 would overlook a field of `value`. Its state would then differ from the other members'."""
     for field in msgspec.structs.fields(value):
         given = getattr(value, field.name)
-        if field.name in known.__struct_fields__:
+        if field.encode_name in known.__struct_encode_fields__:
             if isinstance(given, Settings | OutsideSource | SourceLogin) and _says_more(
                 given, getattr(known, field.name)
             ):
