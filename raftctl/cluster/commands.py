@@ -130,11 +130,11 @@ class StopWrites(Decision, frozen=True, kw_only=True, tag="stop-writes"):
 class Promote(Decision, frozen=True, kw_only=True, tag="promote"):
     """Make the member `target` the new primary.
 
-    `certificate` is the target's GTID set, not a TLS certificate. It must include every acknowledged write.
+    `target_gtids` must include every acknowledged write.
     `reporters`: the members whose reported GTIDs prove that."""
 
     target: str
-    certificate: GTIDSet
+    target_gtids: GTIDSet = msgspec.field(name="certificate")
     sync_set: tuple[str, ...]
     required_acks: int  # any number is safe: the required GTIDs include everything acknowledged before
     locked: tuple[str, ...]
@@ -145,7 +145,7 @@ class Promote(Decision, frozen=True, kw_only=True, tag="promote"):
     in_one_zone: bool = False  # for the history: `durability: zone` has no other zone left
     lacks_rows: bool = False  # for the history: `target` lacks rows that the previous primary had
     witness: str = ""  # stands in for a replica from now on (rule R26)
-    keeps_log: bool = False  # it continues its log. `certificate` must then include all that the log has
+    keeps_log: bool = False  # it continues its log. `target_gtids` must then include all that the log has
 
 
 class AbortSwitchover(Decision, frozen=True, kw_only=True, tag="abort-switchover"):
@@ -257,7 +257,7 @@ class ForceMembers(Command, frozen=True, kw_only=True, tag="force-members"):
     survivors: tuple[str, ...]
     learners: tuple[str, ...]
     target: str
-    certificate: GTIDSet  # the target's GTID set
+    target_gtids: GTIDSet = msgspec.field(name="certificate")
     why: str = ""
     branch: str = ""  # a random id, because two administrators may choose the same `incarnation`
     promoted: tuple[str, ...] = ()  # survivors that get a vote, and with a mysqld the role `data`

@@ -23,7 +23,7 @@ GTID_BYTES_MAX: Final = 2 << 20  # of all entries together
 _WHY_BYTES: Final = 2400  # of an entry that is too large
 _NAME_BYTES: Final = 300
 _TEXT_BYTES: Final = {"by": _NAME_BYTES, "why": _WHY_BYTES, "reason": _WHY_BYTES}
-_GTIDS: Final = "certificate"
+_GTIDS: Final = "certificate"  # the stored and published name of `target_gtids`
 
 
 def extended(before: ClusterState, after: ClusterState, command: c.AnyCommand, index: int) -> tuple[HistoryEntry, ...]:
@@ -147,7 +147,7 @@ def _detail(before: ClusterState, command: c.AnyCommand) -> dict[str, Any]:
                 "reporters": list(command.reporters),
                 "sync_set": list(command.sync_set),
                 "required_acks": command.required_acks,
-                "certificate": str(command.certificate),
+                _GTIDS: str(command.target_gtids),
                 **({"passive": list(command.passive)} if command.passive else {}),
                 **({"witness": command.witness} if command.witness else {}),
             }
@@ -168,7 +168,7 @@ def _detail(before: ClusterState, command: c.AnyCommand) -> dict[str, Any]:
             return {
                 "incarnation": command.incarnation,
                 "survivors": list(command.survivors),
-                "certificate": str(command.certificate),
+                _GTIDS: str(command.target_gtids),
                 **({"promoted": list(command.promoted), "demoted": list(command.demoted)} if command.promoted else {}),
                 **(_changed_settings(before, command.settings) if command.settings else {}),
             }

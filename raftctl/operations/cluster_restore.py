@@ -482,7 +482,7 @@ class ClusterRestore:
             survivors=tuple(sorted(self._hosts)),
             learners=tuple(sorted(self._state.members.keys() - {donor})),
             target=self.primary,
-            certificate=self.plan.route.gtids,
+            target_gtids=self.plan.route.gtids,
             why=f"`raftctl restore` has brought the cluster to {timestamp(self.plan.time)}",
             branch=self._mark.branch,
             is_restore=True,

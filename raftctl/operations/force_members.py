@@ -316,7 +316,7 @@ def _with_last_writes(cluster: ClusterInventory, plan: ForcePlan) -> ForcePlan:
     Raises MySQLError."""
     with log_in(own_endpoint(cluster.host(plan.target), _secrets(cluster))) as conn:
         held = rules_for(cluster.engine).holdings(observe(conn)) or GTIDSet()
-    return msgspec.structs.replace(plan, certificate=plan.certificate | held)
+    return msgspec.structs.replace(plan, target_gtids=plan.target_gtids | held)
 
 
 def _came_back(causes: list[str], reason: ForceReason) -> RefusedError:
@@ -360,7 +360,7 @@ def _choose_donor(
         survivors=plan.survivors,
         learners=tuple(name for name in (*plan.survivors, *plan.excluded, *plan.readers) if name != donor.name),
         target=plan.target,
-        certificate=plan.certificate,
+        target_gtids=plan.target_gtids,
         why="; ".join(plan.losses),
         branch=random.token_hex(4),
         promoted=tuple(member.name for member in plan.swap.promoted),

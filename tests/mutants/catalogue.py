@@ -1066,7 +1066,7 @@ MUTANTS += [
     Mutant(
         "losses: forget what a lossy failover kept",
         LOSSES,
-        "Loss(state.epoch, command.certificate))",
+        "Loss(state.epoch, command.target_gtids))",
         "Loss(state.epoch))",
         FIELDS,
     ),
@@ -2072,8 +2072,8 @@ MUTANTS += [
     Mutant(
         "R26: require a crash's tail of a primary that is promoted again",
         "planner/semi_sync/failover.py",
-        "made.certificate & (needed | committed(state, view))",
-        "made.certificate",
+        "made.target_gtids & (needed | committed(state, view))",
+        "made.target_gtids",
         STAND_IN,
     ),
     Mutant(

@@ -583,7 +583,7 @@ def forced(model: Model, log: Log, target: int) -> Model:
         survivors=plan.survivors,
         learners=(),
         target=plan.target,
-        certificate=plan.certificate,
+        target_gtids=plan.target_gtids,
     )
     after, outcome = apply(state, command, 1)
     assert outcome.applied, outcome

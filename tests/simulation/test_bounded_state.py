@@ -109,7 +109,7 @@ def test_a_state_that_is_full_of_long_texts_fits_into_a_snapshot() -> None:
     many = GTIDSet.parse(",".join(f"{n:08x}-71ca-11e1-9e33-c80aa9429562:1-123456" for n in range(200)))
     for incarnation in range(2, LOSSES_MAX + 10):
         life.does(
-            c.ForceMembers, incarnation=incarnation, survivors=("db1",), learners=(), target="db1", certificate=many
+            c.ForceMembers, incarnation=incarnation, survivors=("db1",), learners=(), target="db1", target_gtids=many
         )
     life.does(c.CompletePromotion)
     _members_come(life, [f"new{n}" for n in range(MEMBERS)])

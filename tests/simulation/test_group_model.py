@@ -149,7 +149,7 @@ class FoundsWithLess(GroupRules):
             return verdict
         held = {m: view.members[m].report.holds for m in verdict.command.reporters}
         least = min(held, key=lambda m: held[m].count())
-        return replace(verdict, command=replace(verdict.command, target=least, certificate=held[least]))
+        return replace(verdict, command=replace(verdict.command, target=least, target_gtids=held[least]))
 
 
 class KeepsTheName(GroupRules):

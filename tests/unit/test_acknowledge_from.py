@@ -103,7 +103,7 @@ def test_a_change_that_fails_leaves_the_state_as_it_was(state, changes, reason):
 def test_force_members_keeps_the_setting():
     state = a_state(settings=MEMORY)
     force = c.ForceMembers(
-        incarnation=2, survivors=("db2",), learners=(), target="db2", certificate=state.required_gtids
+        incarnation=2, survivors=("db2",), learners=(), target="db2", target_gtids=state.required_gtids
     )
     state, _ = apply(state, force, 1)
     assert (state.incarnation, state.settings) == (2, MEMORY)

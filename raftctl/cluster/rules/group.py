@@ -126,7 +126,7 @@ def _promote(state: ClusterState, command: c.Promote) -> ClusterState | Rejectio
         return Rejection.WRONG_PHASE
     if command.target not in needed_reporters(state):
         return Rejection.NOT_ELIGIBLE
-    if not state.required_gtids <= command.certificate:
+    if not state.required_gtids <= command.target_gtids:
         return Rejection.LACKS_REQUIRED
     if not set(needed_reporters(state)) <= set(command.reporters):
         return Rejection.NO_PROOF
@@ -134,7 +134,7 @@ def _promote(state: ClusterState, command: c.Promote) -> ClusterState | Rejectio
         with_primary(state, command.target),
         phase=Phase.PROMOTING,
         sync_set=needed_reporters(state),
-        required_gtids=command.certificate,
+        required_gtids=command.target_gtids,
         locked=tuple(m for m in state.data_members if m != command.target),
         xcom_addresses={},  # members of the old group cannot reach the new one: it uses other ports
         lone_foundings=state.lone_foundings + (state.failover_cause == c.Cause.LAST_PRIMARY),

@@ -33,9 +33,9 @@ def remember(state: ClusterState, command: c.AnyCommand) -> ClusterState:
         case c.BeginFailover(accepts_loss=True) | c.AcceptLoss() if not state.accepts_loss:
             losses = (*state.losses, Loss(state.epoch))
         case c.Promote() if state.accepts_loss:
-            losses = (*state.losses[:-1], Loss(state.epoch, command.certificate))
+            losses = (*state.losses[:-1], Loss(state.epoch, command.target_gtids))
         case c.ForceMembers():
-            losses = (*state.losses, Loss(state.epoch, command.certificate, is_forced=True))
+            losses = (*state.losses, Loss(state.epoch, command.target_gtids, is_forced=True))
         case _:
             return state
     return replace(state, losses=_bounded(losses))

@@ -93,7 +93,7 @@ def _promote(state: ClusterState, command: c.Promote) -> ClusterState | Rejectio
         return Rejection.WRONG_PHASE
     if command.target not in (state.data_members if command.proof is c.Proof.WITNESS_FENCED else state.sync_set):
         return Rejection.NOT_ELIGIBLE
-    if not state.required_gtids <= command.certificate:
+    if not state.required_gtids <= command.target_gtids:
         return Rejection.LACKS_REQUIRED
     if not _proven(state, command):
         return Rejection.NO_PROOF
@@ -109,10 +109,10 @@ def _promote(state: ClusterState, command: c.Promote) -> ClusterState | Rejectio
     return replace(
         with_primary(witnessed, command.target),
         phase=Phase.PROMOTING,
-        required_gtids=command.certificate,
+        required_gtids=command.target_gtids,
         sync_set=tuple(sorted(sync_set)),
         passive=tuple(sorted(passive)),
-        held=state.held | {command.target: command.certificate},
+        held=state.held | {command.target: command.target_gtids},
         required_acks=command.required_acks,
         source_acks=command.required_acks,
         locked=tuple(sorted(locked)),

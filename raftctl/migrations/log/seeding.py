@@ -204,7 +204,7 @@ def _of_primary(entry: HistoryEntry) -> c.AnyCommand | None:
         case Event.FORCE_MEMBERS:
             kept = _gtids(entry)
             return c.ForceMembers(
-                at_ms=at_ms, incarnation=0, survivors=(), learners=(), target=entry.after, certificate=kept
+                at_ms=at_ms, incarnation=0, survivors=(), learners=(), target=entry.after, target_gtids=kept
             )
         case Event.ZONE_PREFERRED:
             return c.PreferZone()
@@ -253,7 +253,7 @@ def _promotion(entry: HistoryEntry) -> c.Promote:
         based_on=0,
         at_ms=entry.at_ms,
         target=entry.after,
-        certificate=_gtids(entry),
+        target_gtids=_gtids(entry),
         sync_set=tuple(entry.detail.get("sync_set", ())),
         required_acks=0,
         locked=(),

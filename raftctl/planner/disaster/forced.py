@@ -61,7 +61,7 @@ class ForcePlan(msgspec.Struct, frozen=True, kw_only=True):
     excluded: tuple[str, ...]
     fence: tuple[str, ...]
     target: str
-    certificate: GTIDSet
+    target_gtids: GTIDSet
     lost: GTIDSet
     losses: tuple[str, ...]
     readers: tuple[str, ...] = ()
@@ -420,7 +420,7 @@ def _plan(survey: _Survey) -> ForcePlan:
         excluded=survey.excluded,
         fence=survey.fence,
         target=chosen,
-        certificate=survey.held[chosen],
+        target_gtids=survey.held[chosen],
         lost=lost,
         losses=tuple(_losses(survey, lost)),
         readers=tuple(sorted(survey.readers)),
@@ -432,7 +432,7 @@ def _plan(survey: _Survey) -> ForcePlan:
 def _copies(survey: _Survey, swap: Swap) -> Copies:
     """Writes must not wait for a survivor that cannot join by itself.
 
-    A primary that still accepts writes outruns its certificate. So its k rises only by the usual proof (rule R6)."""
+    A primary that still accepts writes outruns `target_gtids`. So its k rises only by the usual proof (rule R6)."""
     state, probes = survey.state, survey.probes
     members = state.members | {m.name: m for m in (*swap.promoted, *swap.demoted)}
     members[survey.chosen] = swapped(members[survey.chosen], vote=True)

@@ -292,7 +292,7 @@ def _promote_founder(
         Promote(
             based_on=state.version,
             target=founder,
-            certificate=left[founder].holds - (_foreign_gtids(left[founder]) - held[founder]),
+            target_gtids=left[founder].holds - (_foreign_gtids(left[founder]) - held[founder]),
             sync_set=(founder,),
             required_acks=0,
             locked=tuple(m for m in state.data_members if m != founder),

@@ -228,7 +228,7 @@ def _without_tail(state: ClusterState, view: ClusterView, fenced: dict[str, Memb
         return made
     if (needed := all_acknowledged(state, view, _acknowledging(state, fenced))) is None:
         return made
-    return msgspec.structs.replace(made, certificate=made.certificate & (needed | committed(state, view)))
+    return msgspec.structs.replace(made, target_gtids=made.target_gtids & (needed | committed(state, view)))
 
 
 def _acknowledging(state: ClusterState, fenced: dict[str, MemberReport]) -> dict[str, MemberReport]:
@@ -350,7 +350,7 @@ def promotion(state: ClusterState, *, target: str, pool: dict[str, MemberReport]
     return Promote(
         based_on=state.version,
         target=target,
-        certificate=holds - dispensable(state, pool.values()),
+        target_gtids=holds - dispensable(state, pool.values()),
         sync_set=sync_set,
         passive=passive,
         in_one_zone=in_one_zone,

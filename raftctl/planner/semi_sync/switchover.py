@@ -286,7 +286,7 @@ def _promote_target(
     promote = Promote(
         based_on=state.version,
         target=target,
-        certificate=report.durable - dispensable(state, (final, report)),
+        target_gtids=report.durable - dispensable(state, (final, report)),
         sync_set=tuple(m for m in state.sync_set if m not in doubtful),
         passive=tuple(m for m in near if m not in doubtful),
         required_acks=wanted_acks(state, set(state.sync_set) - set(near)),

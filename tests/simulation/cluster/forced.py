@@ -154,7 +154,7 @@ class ForcedWorld(MemberWorld):
             survivors=plan.survivors,
             learners=self.learners,
             target=plan.target,
-            certificate=plan.certificate,
+            target_gtids=plan.target_gtids,
             required_acks=plan.copies.acks,
         )
         self.commit(decision)

@@ -124,7 +124,7 @@ def promotion_of_an_aborted_switchover(world: World) -> Iterator[None]:
     promote = Promote(
         based_on=version + 1,
         target="db2",
-        certificate=world.mysqlds["db2"].executed_set,
+        target_gtids=world.mysqlds["db2"].executed_set,
         sync_set=world.state.sync_set,
         required_acks=1,
         locked=(),

@@ -142,7 +142,7 @@ class Operator:
                 survivors=tuple(world.mysqlds),
                 learners=(),
                 target=target.name,
-                certificate=target.executed_set,
+                target_gtids=target.executed_set,
             )
         )
 

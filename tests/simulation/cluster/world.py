@@ -756,6 +756,6 @@ class World:
 
 
 def _brief(command: c.AnyCommand) -> str:
-    fields = ("member", "zone", "target", "cause", "proof", "reporters", "certificate")
+    fields = ("member", "zone", "target", "cause", "proof", "reporters", "target_gtids")
     values = {field: getattr(command, field, "") for field in fields}
     return " ".join([str(type(command).__struct_config__.tag), *(f"{f}={v}" for f, v in values.items() if v)])

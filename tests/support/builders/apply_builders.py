@@ -27,7 +27,7 @@ def a_shrink() -> c.ShrinkSyncSet:
 
 def a_forced_membership(**changes: Any) -> c.ForceMembers:
     forced = c.ForceMembers(
-        incarnation=2, survivors=("db2",), learners=("db1", "db3"), target="db2", certificate=gtids("A:1-40")
+        incarnation=2, survivors=("db2",), learners=("db1", "db3"), target="db2", target_gtids=gtids("A:1-40")
     )
     return msgspec.structs.replace(forced, **changes)
 

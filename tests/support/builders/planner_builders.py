@@ -83,7 +83,7 @@ def a_promote(state: ClusterState, **changes: Any) -> c.Promote:
     promote = c.Promote(
         based_on=state.version,
         target="db2",
-        certificate=gtids(HEALTHY),
+        target_gtids=gtids(HEALTHY),
         sync_set=("db2", "db3"),
         required_acks=state.required_acks,
         locked=("db1",),

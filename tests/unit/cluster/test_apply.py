@@ -93,7 +93,7 @@ def test_begin_switchover() -> None:
     assert (state.phase, state.epoch, state.primary, state.target) == (Phase.SWITCHOVER, 2, "", "db2")
 
 
-def test_promote_makes_the_certificate_the_required_gtids() -> None:
+def test_promote_makes_the_targets_gtids_the_required_gtids() -> None:
     assert (PROMOTING.phase, PROMOTING.primary, PROMOTING.epoch) == (Phase.PROMOTING, "db2", 2)
     assert (PROMOTING.required_gtids, PROMOTING.sync_set, PROMOTING.locked) == (
         gtids("A:1-100"),

@@ -209,7 +209,7 @@ REJECTIONS = {
     "promote below the required GTIDs": (
         Rejection.LACKS_REQUIRED,
         FAILOVER,
-        a_promote(FAILOVER, certificate=gtids("A:1-49")),
+        a_promote(FAILOVER, target_gtids=gtids("A:1-49")),
     ),
     "promote into a larger S": (
         Rejection.INVALID_SET,

@@ -82,7 +82,7 @@ def command_on(draw: st.DrawFn, version: int) -> c.AnyCommand:
             return c.Promote(
                 based_on=based_on,
                 target=name,
-                certificate=draw(SETS),
+                target_gtids=draw(SETS),
                 sync_set=draw(NAME_SETS),
                 required_acks=draw(st.integers(-1, 3)),
                 locked=draw(NAME_SETS),
@@ -152,7 +152,7 @@ def command_on(draw: st.DrawFn, version: int) -> c.AnyCommand:
             return c.ChangeSettings(replaces=draw(st.integers(0, 2)), settings=changed)
         case c.ForceMembers:
             return a_forced_membership(
-                incarnation=draw(st.integers(1, 4)), survivors=draw(NAME_SETS), target=name, certificate=draw(SETS)
+                incarnation=draw(st.integers(1, 4)), survivors=draw(NAME_SETS), target=name, target_gtids=draw(SETS)
             )
         case _:
             return kind(based_on=based_on, member=name)

@@ -41,7 +41,7 @@ def test_what_people_have_said_outlasts_the_history_and_a_restart():
     later = edge.read_snapshot(edge.write_snapshot(flooded(state)))
     assert (later.cancelled_rebuilds, later.accepts_loss, list(later.stops)) == (("db3",), True, ["db3"])
     assert replace(later, history=()) == replace(state, history=())
-    assert losses.kept_after(in_turn(later, PROMOTE), 1, 1) == PROMOTE.certificate
+    assert losses.kept_after(in_turn(later, PROMOTE), 1, 1) == PROMOTE.target_gtids
 
 
 def test_an_entry_that_only_looks_like_a_fact_changes_no_field():
@@ -114,8 +114,8 @@ def test_a_loss_is_accepted_for_one_failover(commands):
     state = in_turn(STEADY, *commands)
     assert (state.accepts_loss, state.losses, losses.kept_after(state, 1, 1)) == (True, (Loss(2),), None)
     state = in_turn(state, PROMOTE, COMPLETE, BEGIN)
-    assert (state.accepts_loss, state.losses) == (False, (Loss(2, PROMOTE.certificate),))
-    assert [losses.kept_after(state, *then) for then in ((1, 1), (1, 2), (0, 1))] == [PROMOTE.certificate, None, None]
+    assert (state.accepts_loss, state.losses) == (False, (Loss(2, PROMOTE.target_gtids),))
+    assert [losses.kept_after(state, *then) for then in ((1, 1), (1, 2), (0, 1))] == [PROMOTE.target_gtids, None, None]
 
 
 def test_an_ordinary_failover_loses_nothing():

@@ -73,7 +73,7 @@ def test_the_lost_member_counts_again_if_the_other_one_cannot_go_on_alone(cause:
     [
         (Rejection.NO_PROOF, LOST, founding(LOST, reporters=("db2", "db3"))),
         (Rejection.NO_PROOF, LOST, founding(LOST, reporters=("db1", "db3"))),
-        (Rejection.LACKS_REQUIRED, LOST, founding(LOST, certificate=gtids("A:1-49"))),
+        (Rejection.LACKS_REQUIRED, LOST, founding(LOST, target_gtids=gtids("A:1-49"))),
         (Rejection.WRONG_PHASE, STEADY, founding(STEADY)),
         (Rejection.NOTHING_TO_DO, STEADY, c.FollowGroup(based_on=STEADY.version, primary="db1")),
         (Rejection.INVALID_SET, STEADY, c.Lockout(based_on=STEADY.version, member="db1", why="")),

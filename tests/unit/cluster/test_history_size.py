@@ -22,7 +22,7 @@ def promoted_often() -> tuple[ClusterState, str]:
     gtids, state = GTIDSet.parse(old) | a_promote(FAILOVER).certificate, FAILOVER
     for _ in range(PROMOTIONS):
         state = replace(FAILOVER, history=state.history)
-        state = applied(state, replace(a_promote(state), certificate=gtids))
+        state = applied(state, replace(a_promote(state), target_gtids=gtids))
     return state, str(gtids)
 
 

@@ -130,5 +130,5 @@ def test_the_last_replica_may_leave_while_the_witness_acknowledges() -> None:
 
 
 def test_force_members_voids_the_log() -> None:
-    force = c.ForceMembers(incarnation=2, survivors=("db2", "w1"), learners=(), target="db2", certificate=gtids("A:1"))
+    force = c.ForceMembers(incarnation=2, survivors=("db2", "w1"), learners=(), target="db2", target_gtids=gtids("A:1"))
     assert applied(RECOVERY, force).stand_in is None

@@ -59,7 +59,7 @@ class Log:
         promote = c.Promote(
             **self.on,
             target=state.previous_primary,
-            certificate=GTIDSet.parse(old) | gtids(HEALTHY),
+            target_gtids=GTIDSet.parse(old) | gtids(HEALTHY),
             sync_set=state.sync_set,
             required_acks=state.required_acks,
             locked=(),

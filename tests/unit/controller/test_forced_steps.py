@@ -32,7 +32,7 @@ from tests.support.syncs import recorded_syncs
 IDENTITY = {"cluster_id": "c1", "node_id": "db1"}
 INIT = an_init()
 COMMAND = ForceMembers(
-    incarnation=2, survivors=("db1",), learners=("db2", "db3"), target="db1", certificate=GTIDSet(), at_ms=1, by="dba"
+    incarnation=2, survivors=("db1",), learners=("db2", "db3"), target="db1", target_gtids=GTIDSet(), at_ms=1, by="dba"
 )
 
 

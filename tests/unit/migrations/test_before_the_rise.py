@@ -97,14 +97,14 @@ def test_the_removal_of_a_member_and_its_replacement(log):
 def test_an_accepted_loss(log, commands):
     assert after(log, *commands).accepts_loss
     state = after(log, PROMOTE, COMPLETE)
-    assert (state.primary, losses.kept_after(state, 1, 1)) == ("db2", PROMOTE.certificate)
+    assert (state.primary, losses.kept_after(state, 1, 1)) == ("db2", PROMOTE.target_gtids)
 
 
 def test_force_members(log):
     forced = a_forced_membership()
     state = after(log, forced, COMPLETE)
     assert (state.phase, state.incarnation, state.primary, state.proven_replicas) == (Phase.STEADY, 2, "db2", ())
-    assert losses.survivors(state) == {2: forced.certificate}
+    assert losses.survivors(state) == {2: forced.target_gtids}
 
 
 def test_a_planned_stop(log):

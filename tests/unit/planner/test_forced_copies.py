@@ -33,7 +33,7 @@ STANDING_IN = replace(PAIR, sync_set=("db1",), locked=("db2",), stand_in=StandIn
 def entry(survivors, acks):
     names = tuple(survivors.split())
     return ForceMembers(
-        incarnation=2, survivors=names, learners=(), target=names[0], certificate=gtids(100), required_acks=acks
+        incarnation=2, survivors=names, learners=(), target=names[0], target_gtids=gtids(100), required_acks=acks
     )
 
 

@@ -56,7 +56,7 @@ def reasons(probes: dict[str, SurvivorProbe], *survivors: str, **arguments: Any)
 
 def test_a_surviving_primary_stays_primary_and_has_all_its_acknowledged_writes() -> None:
     plan = judged({"db1": alive("db1")})
-    assert (plan.target, plan.certificate, plan.known_lost) == ("db1", gtids(100), 0)
+    assert (plan.target, plan.target_gtids, plan.known_lost) == ("db1", gtids(100), 0)
     assert (plan.incarnation, plan.epoch, plan.excluded, plan.fence) == (2, 5, ("db2", "db3"), ())
     assert "has every write that it acknowledged" in plan.losses[-1]
 
@@ -71,7 +71,7 @@ def test_k_is_set_only_if_the_certificate_has_every_acknowledged_write(writable:
 
 def test_a_surviving_replica_may_lack_known_transactions_of_the_primary() -> None:
     plan = judged({"db2": alive("db2", executed=90, primary_held=gtids(100))})
-    assert (plan.target, plan.certificate, plan.known_lost) == ("db2", gtids(90), 10)
+    assert (plan.target, plan.target_gtids, plan.known_lost) == ("db2", gtids(90), 10)
     assert "their number is unknown" in plan.losses[-1]
 
 
@@ -83,7 +83,7 @@ def test_missing_transactions_of_the_required_gtids_are_reported_as_lost() -> No
 def test_received_transactions_count_before_they_are_applied() -> None:
     mysql = replica_mysqld(name="db2", executed=90, received=100, receiver=ReceiverState.OFF).observation
     plan = judged({"db2": msgspec.structs.replace(alive("db2", primary_held=gtids(100)), mysql=mysql)})
-    assert (plan.certificate, plan.known_lost) == (gtids(100), 0)
+    assert (plan.target_gtids, plan.known_lost) == (gtids(100), 0)
 
 
 def test_enough_replicas_of_the_sync_set_have_everything() -> None:
@@ -439,7 +439,7 @@ def test_an_async_member_is_chosen_only_by_a_person() -> None:
     assert (refusal.reason, "`--to db4`" in refusal.text) == (ForceReason.NO_TARGET, True)
     plan = judge_force(SEMI_SYNC, members, probes, survivors=["db4"], target="db4")
     assert isinstance(plan, ForcePlan)
-    assert (plan.target, plan.certificate, plan.known_lost) == ("db4", gtids(90), 10)
+    assert (plan.target, plan.target_gtids, plan.known_lost) == ("db4", gtids(90), 10)
     assert "their number is unknown" in plan.losses[-1]
     probes |= {"db2": alive("db2", executed=80, state=state)}
     members |= {"db5": member("db5")}

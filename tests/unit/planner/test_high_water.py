@@ -23,7 +23,7 @@ def cancelled(state):
 
 def promoted(state):
     everybody = {"sync_set": state.sync_set, "reporters": state.sync_set, "locked": ()}
-    promote = a_promote(state, target="db1", certificate=gtids(LESS), proof=c.Proof.PRIMARY_FENCED, **everybody)
+    promote = a_promote(state, target="db1", target_gtids=gtids(LESS), proof=c.Proof.PRIMARY_FENCED, **everybody)
     return applied(state, promote, c.CompletePromotion(based_on=state.version + 1))
 
 
@@ -31,7 +31,7 @@ ALL, LESS, LOST = "A:1-100", "A:1-90", gtids("A:91-100")
 STEADY = a_state()
 FAILOVER = applied(STEADY, c.BeginFailover(based_on=10, cause=c.Cause.REQUESTED))
 PROMOTED = promoted(FAILOVER)
-FORCE = c.ForceMembers(incarnation=2, survivors=("db1",), learners=(), target="db1", certificate=gtids(LESS))
+FORCE = c.ForceMembers(incarnation=2, survivors=("db1",), learners=(), target="db1", target_gtids=gtids(LESS))
 ELECTIONS = [c.FollowGroup(based_on=10 + i, primary=name, why="") for i, name in enumerate(("db2", "db1"))]
 NO_PROMOTION = {
     "the same epoch": STEADY,

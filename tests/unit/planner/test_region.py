@@ -55,7 +55,7 @@ def entry(plan):
         survivors=plan.survivors,
         learners=(),
         target=plan.target,
-        certificate=plan.certificate,
+        target_gtids=plan.target_gtids,
         promoted=tuple(one.name for one in plan.swap.promoted),
         demoted=tuple(one.name for one in plan.swap.demoted),
         settings=plan.swap.settings,
@@ -94,7 +94,7 @@ def test_beside_a_surviving_data_member_the_lost_ones_stay_locked_out():
     after = forced(judged("db3", *FAR))
     assert tuple(m for m, one in after.members.items() if one.vote) == after.lasting_data_members == ("db3", *FAR)
     assert (after.primary, after.retiring, after.locked) == ("db3", ("db1", "db2"), ("db1", "db2", *FAR))
-    again = ForceMembers(incarnation=3, survivors=("db3",), learners=(), target="db3", certificate=gtids(100))
+    again = ForceMembers(incarnation=3, survivors=("db3",), learners=(), target="db3", target_gtids=gtids(100))
     assert apply(after, again, 2)[0].members == after.members
 
 
@@ -148,7 +148,7 @@ def test_the_last_transactions_outweigh_a_delay_but_not_a_filter():
 
 
 def test_a_restore_names_all_members_and_swaps_nothing():
-    restore = ForceMembers(incarnation=2, survivors=tuple(MEMBERS), learners=(), target="db1", certificate=gtids(5))
+    restore = ForceMembers(incarnation=2, survivors=tuple(MEMBERS), learners=(), target="db1", target_gtids=gtids(5))
     after, outcome = apply(STATE, restore, 1)
     assert (outcome.applied, after.members, after.settings) == (True, MEMBERS, STATE.settings)
 

@@ -98,7 +98,7 @@ def test_the_new_group_uses_other_ports_than_an_adopted_one() -> None:
     """With XCOM, a member that was cut off in the old group could reach the new one."""
     adopted = msgspec.structs.replace(LOST, xcom_addresses={"db1": "db1:33061", "db2": "db2:33061"})
     command = ForceMembers(
-        incarnation=2, branch="b", survivors=("db1",), learners=(), target="db1", certificate=gtids("A:1-100")
+        incarnation=2, branch="b", survivors=("db1",), learners=(), target="db1", target_gtids=gtids("A:1-100")
     )
     assert applied(adopted, command).xcom_addresses == {}
 

@@ -65,7 +65,7 @@ def test_unrepaired_transactions_of_the_target_are_not_required() -> None:
     db2, db3 = told("db2", "A:1-100,C:1", "", FAILOVER), told("db3", "A:1-101,C:1-2", "C:1-2", FAILOVER)
     made = choose(FAILOVER, a_view(FAILOVER, reports=(db2, db3), missing=("db1",)))
     assert isinstance(made, Promote)
-    assert (made.certificate, made.sync_set) == (gtids("A:1-101,C:1"), ("db2", "db3"))
+    assert (made.target_gtids, made.sync_set) == (gtids("A:1-101,C:1"), ("db2", "db3"))
 
 
 def test_harmless_ones_that_the_previous_release_reports_as_errant_do_not_count() -> None:

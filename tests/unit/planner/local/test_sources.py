@@ -230,7 +230,7 @@ def test_a_member_with_the_sources_server_id_does_not_replicate() -> None:
 def test_the_copy_outlives_its_source_and_a_forced_membership_but_no_restore() -> None:
     state = applied(a_state(cluster_version=5), c.SetSource(source=OLD, copied=COPIED))
     assert applied(state, c.RemoveSource(name="old", epoch=state.epoch)).copied_gtids == COPIED
-    force = c.ForceMembers(incarnation=2, survivors=("db2",), learners=(), target="db2", certificate=gtids("A:1-9"))
+    force = c.ForceMembers(incarnation=2, survivors=("db2",), learners=(), target="db2", target_gtids=gtids("A:1-9"))
     forced, restored = applied(state, force), applied(state, replace(force, is_restore=True))
     assert (forced.sources, forced.copied_gtids) == (state.sources, COPIED)
     assert (restored.sources, restored.copied_gtids) == ({}, gtids(""))

@@ -272,7 +272,7 @@ def test_a_primary_alone_is_not_replaced_during_a_switchover() -> None:
     view = a_view(state, reports=[back, a_report("db2", state=state, seen=a_replica(executed="A:1-110"), fenced=True)])
     promote = choose(state, view)
     assert isinstance(promote, c.Promote)
-    assert (promote.target, promote.certificate) == ("db1", gtids("A:1-120"))
+    assert (promote.target, promote.target_gtids) == ("db1", gtids("A:1-120"))
 
 
 @pytest.mark.parametrize(("heard", "goes_on"), [(3600.0, True), (GRACE_SECONDS - 1, False)])

@@ -307,7 +307,7 @@ def test_a_short_election_timeout_also_shortens_the_wait_for_a_frozen_mysqld() -
 def test_the_most_advanced_is_promoted() -> None:
     promote = choose(FAILOVER, fenced(FAILOVER, db2="A:1-99", db3="A:1-100"))
     assert isinstance(promote, c.Promote)
-    assert (promote.target, promote.certificate) == ("db3", gtids("A:1-100"))
+    assert (promote.target, promote.target_gtids) == ("db3", gtids("A:1-100"))
     assert (promote.sync_set, promote.locked) == (("db2", "db3"), ("db1",))
     assert (promote.proof, promote.reporters) == (c.Proof.REPLICAS_FENCED, ("db2", "db3"))
 

@@ -81,7 +81,7 @@ def test_a_primary_that_lost_writes_proves_nothing() -> None:
     assert Reason.NOT_REPORTING in reasons(choose(failover, a_view(failover, reports=[old, db2], missing=["db3"])))
     promote = choose(failover, a_view(failover, reports=[old, db2, db3]))
     assert isinstance(promote, c.Promote)
-    assert (promote.target, promote.certificate) == ("db3", gtids("A:1-100"))
+    assert (promote.target, promote.target_gtids) == ("db3", gtids("A:1-100"))
     unproven = msgspec.structs.replace(promote, proof=c.Proof.PRIMARY_FENCED, reporters=("db1", "db3"))
     assert apply(failover, unproven, 1)[1].rejection is Rejection.NO_PROOF
 

@@ -170,7 +170,7 @@ def test_commits_that_keep_a_locked_replica_in_the_sync_set_end_if_the_witness_s
 def test_a_member_with_the_whole_log_takes_over_and_a_new_log_begins(state: ClusterState) -> None:
     made = choose(state, view_of(state, fenced(state, "A:1-120"), a_witness_report(state)))
     assert isinstance(made, c.Promote)
-    assert (made.target, made.proof, made.certificate) == ("db2", c.Proof.WITNESS_FENCED, gtids("A:1-120"))
+    assert (made.target, made.proof, made.target_gtids) == ("db2", c.Proof.WITNESS_FENCED, gtids("A:1-120"))
     assert (made.witness, made.keeps_log) == ("w1", False)
     assert applied(state, made).primary == "db2"
 
@@ -247,7 +247,7 @@ def test_a_primary_that_is_promoted_again_keeps_the_log_and_need_not_keep_its_ta
 ) -> None:
     made = choose(state, view_of(state, fenced(state, "A:1-123", "db1"), a_witness_report(state, **witness)))
     assert isinstance(made, c.Promote)
-    assert (made.target, made.certificate, made.keeps_log) == ("db1", gtids(required), keeps_log)
+    assert (made.target, made.target_gtids, made.keeps_log) == ("db1", gtids(required), keeps_log)
 
 
 @pytest.mark.parametrize(

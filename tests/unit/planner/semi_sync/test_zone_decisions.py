@@ -156,7 +156,7 @@ def test_k_falls_only_after_the_near_replica_has_stopped_acknowledging(policy):
 def test_a_zone_that_fails_host_by_host_leaves_nothing_to_wait_for():
     state = changing(Phase.FAILOVER)
     made = choose(state, fenced(state, db2=a_replica(executed="A:1-101"), db3=a_replica(), db4=a_replica()))
-    assert (made.target, made.certificate) == ("db2", gtids("A:1-100"))
+    assert (made.target, made.target_gtids) == ("db2", gtids("A:1-100"))
 
 
 def test_an_unacknowledged_write_does_not_make_a_poor_candidate_win():
