@@ -338,7 +338,7 @@ def server_environment(time_zone: str | None = None) -> dict[str, str]:
     return inherited if time_zone is None else inherited | {"TZ": time_zone}
 
 
-def hand_over(directory: Path, owner: int) -> None:
+def give_to_mysqld(directory: Path, owner: int) -> None:
     """Make a directory, or take an empty one, and give it to mysqld's user alone. Raises OSError."""
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)

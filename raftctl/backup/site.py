@@ -13,7 +13,7 @@ from typing import Final
 
 from raftctl import presence
 from raftctl.backup.programs import Child
-from raftctl.backup.scratch_server import Mysqld, ScratchServer, hand_over
+from raftctl.backup.scratch_server import Mysqld, ScratchServer, give_to_mysqld
 from raftctl.backup.storage.repository import Repository
 from raftctl.cluster.names import ADMIN_USER
 from raftctl.errors import RefusedError
@@ -76,7 +76,7 @@ class Site:
         """Return the place for this job's copy of the data. Use it only while `alone`."""
         parent = Path(self.settings.work_dir)
         if not presence.exists(parent):  # only packages bring it along
-            hand_over(parent, self.mysqld.owner)
+            give_to_mysqld(parent, self.mysqld.owner)
             if restorecon := shutil.which("restorecon"):  # SELinux gives a new directory the label of its parent
                 with Child([restorecon, str(parent)]) as child:
                     child.wait()

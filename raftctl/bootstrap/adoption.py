@@ -99,10 +99,10 @@ class Adoption:
         yield Step(self._start_controllers)
         yield Step(self._wait_for_controllers, "waiting for the controllers to elect a leader")
         if self.first.group is not None:
-            yield Step(partial(self._take_over, self.first.group))
+            yield Step(partial(self._take_over_group, self.first.group))
         else:
             yield Step(self._copy_and_catch_up)
-            yield Step(self._hand_over)
+            yield Step(self._take_over_replication)
         yield Step(self.require_writes, is_final=True, undo=self._put_back_without_writes)
 
     def _put_back_without_writes(self, error: BaseException) -> None:
@@ -299,7 +299,7 @@ class Adoption:
 
     # --- the controllers take over ---------------------------------------------------------------------
 
-    def _hand_over(self) -> Iterator[Step]:
+    def _take_over_replication(self) -> Iterator[Step]:
         primary = self._primary
         logins: dict[ServerChange, Source] = {}
 
@@ -366,7 +366,7 @@ class Adoption:
             what = f"{host.name}: writes do not work {wait:g} s after the controllers took over"
             raise _NoWritesError(what, causes=[last], hint=hint)
 
-    def _take_over(self, group: ExistingGroup) -> None:
+    def _take_over_group(self, group: ExistingGroup) -> None:
         """Let the controllers take over a running MySQL group."""
         secrets = self.secrets
         self._primary.configure(is_idle=True)

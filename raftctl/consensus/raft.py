@@ -222,7 +222,7 @@ class Raft:
         leadership = self._require_leadership()
         return membership_change.propose(state, leadership, Membership.of(voters, learners))
 
-    def hand_over(self, successors: Sequence[str], now: float) -> None:
+    def transfer_leadership(self, successors: Sequence[str], now: float) -> None:
         """Ask one of `successors` to become the leader at once (Raft thesis 3.10).
 
         Does nothing unless a successor has the complete log. This node does not step down yet. Raises NotLeader."""

@@ -18,7 +18,7 @@ from raftctl.errors import HostError
 from raftctl.hosts.services import ServiceManager
 from raftctl.member_files import restore_mark
 from raftctl.member_files.layout import HostLayout
-from raftctl.planner.primary.controller_stop import is_switching, may_leave, refuse_handover
+from raftctl.planner.primary.controller_stop import is_switching, may_leave, refuse_stop_switchover
 from raftctl.planner.refusal import Refusal
 from raftctl.raftnode.raft_node import RaftStatus
 from raftctl.reports.facts import MemberReport, MySQLState
@@ -68,24 +68,24 @@ class Shutdown:
         self._has_asked = False  # for a switchover. One that was aborted is not tried again
 
     async def prepare(self) -> None:
-        """Hand the primary over, if it is here. Return when the switchover has ended, or has taken too long."""
+        """Switch over, if the primary is here. Return when the switchover has ended, or has taken too long."""
         notify(_EXTENSION)
         epoch = self.state().epoch
         if self._has_the_primary():
-            await self._hand_over()
+            await self._switch_over()
         await self.finish_switchover(since=epoch)
 
     async def finish_switchover(self, *, since: int) -> None:
         """Stay for a switchover that is under way, or has begun after the epoch `since`, whoever has asked for it.
 
-        If that makes this member the primary, hand it over again."""
+        If that makes this member the primary, switch over again."""
         if not is_switching(self.state()) and self.state().epoch == since:
             return
         await self._await_switchover()
         if self._has_the_primary() and not self._has_asked:
             notify(_EXTENSION)
             self._deadline = None
-            await self._hand_over()
+            await self._switch_over()
             await self._await_switchover()
 
     async def _await_switchover(self) -> None:
@@ -101,7 +101,7 @@ class Shutdown:
         mysql = self.report().mysql
         return mysql is not None and mysql.state is MySQLState.PRIMARY and self.state().primary == self.me
 
-    async def _hand_over(self) -> None:
+    async def _switch_over(self) -> None:
         self._has_asked = True
         await until(self._refusal, timeout=TOGETHER_SECONDS, every=_POLL_SECONDS)
         if why := await self._begin_switchover():
@@ -129,7 +129,7 @@ class Shutdown:
 
     def _refusal(self) -> Refusal | None:
         raft = self.raft()
-        return refuse_handover(self.state(), self.me, voters=raft.voters, running=raft.connected)
+        return refuse_stop_switchover(self.state(), self.me, voters=raft.voters, running=raft.connected)
 
     def _may_leave(self) -> bool:
         return may_leave(self.state(), self.report())

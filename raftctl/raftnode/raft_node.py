@@ -222,9 +222,9 @@ class RaftNode:
         self._let_a_stale_leader_step_down()
         await self._committed(self._raft.change_membership(voters, learners, self.clock()), timeout)
 
-    def hand_over(self, successors: Sequence[str]) -> None:
+    def transfer_leadership(self, successors: Sequence[str]) -> None:
         """Ask one of these voters to lead instead of this node. Raises NotLeader."""
-        self._raft.hand_over(successors, self.clock())
+        self._raft.transfer_leadership(successors, self.clock())
         self._schedule_drain()
 
     def _committed(self, index: int, timeout: float) -> asyncio.Future[Any]:

@@ -64,7 +64,7 @@ class WalWriter:
         self._put_back: list[Snapshot | None] = []  # taken off the queue too early: the next item to handle
         self._reports: deque[Callable[[], None]] = deque()
         self._wake = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
-        self._loop.add_reader(self._wake, self._hand_over_reports)
+        self._loop.add_reader(self._wake, self._run_reports)
         self._thread = threading.Thread(target=self._run, name="raft-wal", daemon=True)
         self._thread.start()
 
@@ -111,7 +111,7 @@ class WalWriter:
         # Every commit waits for a report, and `call_soon_threadsafe` takes twice as long as an eventfd.
         os.eventfd_write(self._wake, 1)
 
-    def _hand_over_reports(self) -> None:
+    def _run_reports(self) -> None:
         os.eventfd_read(self._wake)
         while self._reports:
             try:

@@ -154,7 +154,7 @@ def test_only_the_link_between_the_data_hosts_is_lost(stage: Stage) -> None:
         stage.wait(lambda s: s.durability.required_acks == 0, "k is lowered", timeout=30)
         assert writer.wait_for(100, 60), stage.story()
         let_the_replica_lead(stage, primary)  # it does not hear the primary, so it could not renew the lease
-        stage.wait(lambda s: s.leader == "w1", "the replica hands over to the witness")
+        stage.wait(lambda s: s.leader == "w1", "the replica transfers the leadership to the witness")
         assert writer.wait_for(100, 60), stage.story()
         stage.sandbox.heal()
         after = stage.wait_healthy()

@@ -803,25 +803,27 @@ STOP_PLAN, STOPPING = "planner/primary/controller_stop.py", "controller/shutdown
 LASTING, JOBS = "tests/unit/controller/test_shutdown.py", "tests/unit/hosts/test_systemd_services.py"
 SERVICES = "hosts/services.py"
 MUTANTS += [
-    Mutant("R23: hand over in a pause", STOP_PLAN, ":= not_automatic(", ":= None and not_automatic(", LASTING),
-    Mutant("R23: hand over without a majority", STOP_PLAN, "2 * len(staying) <=", "2 * len(staying) + 2 <=", LASTING),
-    Mutant("R23: hand over to an ended controller", STOP_PLAN, " if not _has_gone(seen)}", "}", LASTING),
+    Mutant("R23: switch over in a pause", STOP_PLAN, ":= not_automatic(", ":= None and not_automatic(", LASTING),
+    Mutant("R23: switch over without a majority", STOP_PLAN, "2 * len(staying) <=", "2 * len(staying) + 2 <=", LASTING),
+    Mutant("R23: switch over to an ended controller", STOP_PLAN, " if not _has_gone(seen)}", "}", LASTING),
     Mutant(
-        "R23: hand over in a bootstrap or an uninstall", STOPPING, "(is_own or is_restored)", "is_restored", LASTING
+        "R23: switch over in a bootstrap or an uninstall", STOPPING, "(is_own or is_restored)", "is_restored", LASTING
     ),
-    Mutant("R23: hand over in a restore", STOPPING, "(is_own or is_restored)", "is_own", LASTING),
-    Mutant("R23: hand over while all controllers stop", STOPPING, "timeout=TOGETHER_SECONDS", "timeout=0", LASTING),
-    Mutant("R23: hand over and leave at once", STOPPING, "await self.finish_switchover(since=epoch)", "pass", LASTING),
-    Mutant("R23: hand over and not follow", STOPPING, "timeout=ROLE_SECONDS", "timeout=0", LASTING),
+    Mutant("R23: switch over in a restore", STOPPING, "(is_own or is_restored)", "is_own", LASTING),
+    Mutant("R23: switch over while all controllers stop", STOPPING, "timeout=TOGETHER_SECONDS", "timeout=0", LASTING),
     Mutant(
-        "R23: hand over at a restart or a signal",
+        "R23: switch over and leave at once", STOPPING, "await self.finish_switchover(since=epoch)", "pass", LASTING
+    ),
+    Mutant("R23: switch over and not follow", STOPPING, "timeout=ROLE_SECONDS", "timeout=0", LASTING),
+    Mutant(
+        "R23: switch over at a restart or a signal",
         SERVICES,
         '(self._names[Unit.CONTROLLER], "stop") not in jobs or ',
         "",
         JOBS,
     ),
-    Mutant("R23: hand over in a shutdown", SERVICES, ' or ("shutdown.target", "start") in jobs', "", JOBS),
-    Mutant("R23: hand over in an emergency", SERVICES, '!= "masked"', '!= ""', JOBS),
+    Mutant("R23: switch over in a shutdown", SERVICES, ' or ("shutdown.target", "start") in jobs', "", JOBS),
+    Mutant("R23: switch over in an emergency", SERVICES, '!= "masked"', '!= ""', JOBS),
 ]
 ABSENCES, BUDGET = "planner/members/absences.py", "tests/unit/planner/test_absences.py"
 LEADER = "controller/coordination/leader.py"

@@ -23,7 +23,7 @@ from raftctl.backup.scratch_server import (
     Mysqld,
     Progress,
     ScratchServer,
-    hand_over,
+    give_to_mysqld,
     server_environment,
 )
 from raftctl.backup.site import Site
@@ -224,7 +224,7 @@ def _borrowed(aside: ScratchServer) -> Iterator[None]:
     with _claimed(aside) as descriptor:
         before = os.fstat(descriptor)
         if not restore.is_unfinished(aside):
-            hand_over(aside.directory, aside.mysqld.owner)
+            give_to_mysqld(aside.directory, aside.mysqld.owner)
         try:
             yield
         except BaseException:

@@ -144,10 +144,10 @@ class Step(enum.Enum):
     RELEASE = enum.auto()
 
 
-def decide(claim: Claim, present: Assigned | None, *, closed_seconds: float, is_handed_over: bool = False) -> Step:
+def decide(claim: Claim, present: Assigned | None, *, closed_seconds: float, is_left_for_good: bool = False) -> Step:
     """Return what to do with the address. `closed_seconds`: how long the host has had it without a permission.
 
-    `is_handed_over`: raftctl is being removed, and has left the address here for good."""
+    `is_left_for_good`: raftctl is being removed, and has left the address here for good."""
     if present is None:
         if not (claim.seconds and claim.is_open):
             return Step.NOTHING
@@ -155,7 +155,7 @@ def decide(claim: Claim, present: Assigned | None, *, closed_seconds: float, is_
     is_foreign = present.seconds is None
     if claim.has_successor:
         return Step.RELEASE
-    if is_foreign and (is_handed_over or (claim.may_open and not claim.is_open)):
+    if is_foreign and (is_left_for_good or (claim.may_open and not claim.is_open)):
         return Step.NOTHING
     if claim.seconds:
         return Step.RENEW

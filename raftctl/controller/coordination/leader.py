@@ -41,7 +41,7 @@ from raftctl.planner.leader_step import LeaderStep
 from raftctl.planner.members.absences import end_of_stop, refuse_absence
 from raftctl.planner.plans import Reshape
 from raftctl.planner.prediction.fault_tolerance import predict_tolerance
-from raftctl.planner.primary.controller_stop import plan_handover
+from raftctl.planner.primary.controller_stop import plan_stop_switchover
 from raftctl.planner.primary.lease import may_be_granted
 from raftctl.planner.primary.switch_back import renewal, switch_back
 from raftctl.planner.refusal import Reason, Refusal
@@ -282,7 +282,7 @@ class Leader:
             if verdict.command is not None:
                 await self._propose(verdict.command)
             if verdict.successors:
-                self._raft.hand_over(verdict.successors)
+                self._raft.transfer_leadership(verdict.successors)
         except (NotLeader, ProposalLost, TimeoutError) as error:
             # The next round decides again, here or on another leader.
             logger.info("decision not committed: %s", str(error) or "no majority answered in time")
@@ -345,7 +345,7 @@ class Leader:
                     return await self._follow(plan_turn(self._log.state, self.view(), member))
             case PreStop(is_controller=True):
                 await self._end_stops()
-                return await self._follow(plan_handover(self._log.state, self.view(), member))
+                return await self._follow(plan_stop_switchover(self._log.state, self.view(), member))
             case PreStop():
                 await self._end_stops()
                 if self._log.state.primary not in ("", member):

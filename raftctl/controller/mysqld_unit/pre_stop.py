@@ -188,7 +188,7 @@ class _PlannedStop:
                 self._api.post({self._config.node: self._config.member_here}, "/v1/pre-stop", {}, CALL_SECONDS)
             except RaftctlError as error:
                 return not (isinstance(error, RefusedError) and error.reason == Reason.CHANGE_UNDER_WAY)
-            return False  # it has become the primary meanwhile, and hands over
+            return False  # it has become the primary meanwhile, and switches over
 
         return not can_do_without_a_replica(state) or bool(
             wait_until(is_released, timeout=min(deadline.left, RELEASE_SECONDS))

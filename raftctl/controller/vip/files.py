@@ -15,8 +15,8 @@ from raftctl.controller.process import clock
 
 NOTE_FILE: Final = "vip.json"
 INTERFACE_FILE: Final = "vip-interface"  # the host's `raftctl_vip_interface`
-_HANDED_OVER_FILE: Final = "vip-handed-over"
-_HAND_OVER_SECONDS: Final = 900.0  # if raftctl still runs then, its removal was given up
+_LEFT_FOR_GOOD_FILE: Final = "vip-handed-over"
+_LEFT_FOR_GOOD_SECONDS: Final = 900.0  # if raftctl still runs then, its removal was given up
 
 
 class Note(NamedTuple):
@@ -56,13 +56,13 @@ class VipFiles:
         name = self._read(INTERFACE_FILE).decode(errors="replace").strip()
         return name if re.fullmatch(INTERFACE_NAME, name) else ""
 
-    def hand_over(self) -> None:
+    def mark_left_for_good(self) -> None:
         """Tell controller and watchdog not to give the address a lifetime again. Raises OSError."""
-        self._write(_HANDED_OVER_FILE, str(clock.now()))
+        self._write(_LEFT_FOR_GOOD_FILE, str(clock.now()))
 
-    def is_handed_over(self) -> bool:
+    def is_left_for_good(self) -> bool:
         with contextlib.suppress(ValueError):
-            return 0 <= clock.now() - float(self._read(_HANDED_OVER_FILE)) < _HAND_OVER_SECONDS
+            return 0 <= clock.now() - float(self._read(_LEFT_FOR_GOOD_FILE)) < _LEFT_FOR_GOOD_SECONDS
         return False
 
     def _read(self, name: str) -> bytes:

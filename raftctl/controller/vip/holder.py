@@ -74,8 +74,10 @@ class Holder:
             self._closed_since = now
         self.is_held &= bool(own and claim.seconds)
         closed_seconds = now - (self._closed_since or now)
-        is_handed_over = bool(own) and own[0].seconds is None and self._files.is_handed_over()
-        step = rules.decide(claim, next(iter(own), None), closed_seconds=closed_seconds, is_handed_over=is_handed_over)
+        is_left_for_good = bool(own) and own[0].seconds is None and self._files.is_left_for_good()
+        step = rules.decide(
+            claim, next(iter(own), None), closed_seconds=closed_seconds, is_left_for_good=is_left_for_good
+        )
         match step:
             case Step.NOTHING:
                 self.is_held = bool(own) and claim.is_open
@@ -148,13 +150,13 @@ def leave_for_good(files: VipFiles, *, take: bool) -> Vip | None:
     Call this before the controller stops. `take`: add the address if the host lacks it, but has its interface."""
     if (note := files.note()) is None:
         with contextlib.suppress(OSError):  # the controller may be about to adopt an address
-            files.hand_over()
+            files.mark_left_for_good()
         return None
     vip = note.vip
     try:
         if not (_own(vip, addresses.assigned(vip.ip)) or (take and INTERFACE not in obstacles(vip, 0))):
             return None
-        files.hand_over()
+        files.mark_left_for_good()
         _make_permanent(vip)
         time.sleep(_SETTLE_SECONDS)  # a renewal may have been under way
         _make_permanent(vip)

@@ -1,1 +1,1 @@
-"""How long the primary may write, and when it hands over although it works."""
+"""How long the primary may write, and when raftctl replaces it although it works."""

@@ -1,4 +1,4 @@
-"""Hand the primary over when its controller is stopped and stays stopped, with both engines (rule R23).
+"""Switch over when the primary's controller is stopped and stays stopped, with both engines (rule R23).
 
 A load balancer that asks `GET /primary` finds no primary without that controller. mysqld still works, so whatever is
 in doubt is a reason to leave it alone: the cluster then treats the controller like one that was killed."""
@@ -18,7 +18,7 @@ from raftctl.planner.view import ClusterView, Seen
 from raftctl.reports.facts import MemberReport, MySQLState
 
 
-def refuse_handover(
+def refuse_stop_switchover(
     state: ClusterState, member: str, *, voters: Collection[str], running: Collection[str]
 ) -> Refusal | None:
     """Return why the controller of `member` must stop without a switchover. `running`: the controllers that run.
@@ -34,11 +34,11 @@ def refuse_handover(
     return None
 
 
-def plan_handover(state: ClusterState, view: ClusterView, member: str) -> RequestPlan | list[Refusal]:
+def plan_stop_switchover(state: ClusterState, view: ClusterView, member: str) -> RequestPlan | list[Refusal]:
     """Plan the switchover to a member whose controller still runs."""
     present = {name: seen for name, seen in view.members.items() if not _has_gone(seen)}
     running = [name for name in present if view.report(state, name)]
-    if refusal := refuse_handover(state, member, voters=view.voters, running=running):
+    if refusal := refuse_stop_switchover(state, member, voters=view.voters, running=running):
         return [refusal]
     plan = plan_stop(state, msgspec.structs.replace(view, members=present), member)
     if isinstance(plan, list) or not isinstance(plan.command, BeginSwitchover):

@@ -1,4 +1,4 @@
-"""Replace a slow primary by a planned switchover, with both engines (`failover.when_slow`).
+"""The handover: replace a slow primary by a planned switchover, with both engines (`failover.when_slow`).
 
 The primary still works, so whatever is in doubt is a reason to leave it alone."""
 

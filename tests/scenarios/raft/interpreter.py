@@ -139,8 +139,8 @@ class Cluster:
         chosen = [name for name in learners.split(",") if name]
         self._ask(node, lambda raft: raft.change_membership(voters.split(","), chosen, self.now))
 
-    def do_handover(self, node: str, successors: str) -> None:
-        self._ask(node, lambda raft: raft.hand_over(successors.split(","), self.now))
+    def do_transfer(self, node: str, successors: str) -> None:
+        self._ask(node, lambda raft: raft.transfer_leadership(successors.split(","), self.now))
 
     def do_compact(self, node: str) -> None:
         snapshot = self.nodes[node].snapshot(self.states[node].encode())

@@ -120,7 +120,7 @@ class InstantRaft:
         asyncio.get_running_loop().call_soon(self._controller.peer_answers, peer, message)
         return True
 
-    def hand_over(self, successors):
+    def transfer_leadership(self, successors):
         self.successors = successors
 
     def retime(self, *times):

@@ -17,7 +17,7 @@ from raftctl.backup import scratch_server
 from raftctl.backup.restoring import cluster_jobs as jobs
 from raftctl.backup.restoring import restore, side_server
 from raftctl.backup.restoring.restore_point import Target, plan_restore
-from raftctl.backup.scratch_server import Mysqld, ScratchServer, hand_over
+from raftctl.backup.scratch_server import Mysqld, ScratchServer, give_to_mysqld
 from raftctl.backup.storage.restic import RepositoryError
 from raftctl.errors import HostError, MySQLError, RaftctlError, RefusedError
 from raftctl.member_files import clone_mark
@@ -229,7 +229,7 @@ def test_a_directory_with_files_is_not_given_to_mysqld(tmp_path):
     (tmp_path / "theirs").touch()
     tmp_path.chmod(0o755)
     with pytest.raises(UnexpectedFile):
-        hand_over(tmp_path, os.geteuid())
+        give_to_mysqld(tmp_path, os.geteuid())
     assert tmp_path.stat().st_mode & 0o777 == 0o755
 
 

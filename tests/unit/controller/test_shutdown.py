@@ -17,7 +17,7 @@ from raftctl.controller.shutdown import Shutdown, stop_lasts
 from raftctl.errors import HostError
 from raftctl.member_files import restore_mark
 from raftctl.member_files.layout import HostLayout
-from raftctl.planner.primary.controller_stop import may_leave, plan_handover
+from raftctl.planner.primary.controller_stop import may_leave, plan_stop_switchover
 from raftctl.planner.refusal import Reason
 from raftctl.planner.view import ClusterView
 from raftctl.reports.facts import MySQLState
@@ -43,16 +43,16 @@ def reasons(plan):
 # --- the decision ---
 
 
-def test_the_primary_is_handed_over_by_a_switchover_that_is_no_persons_choice():
-    command = plan_handover(STEADY, view_of(STEADY), "db1").command
+def test_the_primary_is_replaced_by_a_switchover_that_is_no_persons_choice():
+    command = plan_stop_switchover(STEADY, view_of(STEADY), "db1").command
     assert (type(command), command.target) == (c.BeginSwitchover, "db2")
     assert (command.motive, applied(STEADY, command).switch_back.chosen) == (c.Motive.AUTOMATIC, "")
 
 
-def test_a_groups_primary_is_handed_over():
+def test_a_groups_primary_is_replaced():
     answers = healthy_group()
     view = replace(ClusterView.of({name: one.report for name, one in answers.items()}), voters=tuple(answers))
-    assert plan_handover(answers["db1"].state, view, "db1").target == "db2"
+    assert plan_stop_switchover(answers["db1"].state, view, "db1").target == "db2"
 
 
 @pytest.mark.parametrize(
@@ -63,8 +63,8 @@ def test_a_groups_primary_is_handed_over():
         (ON_DB2, Reason.NOT_PRIMARY),
     ],
 )
-def test_no_handover_that_nobody_wants(state, reason):
-    assert reasons(plan_handover(state, view_of(state), "db1")) == [reason]
+def test_no_switchover_that_nobody_wants(state, reason):
+    assert reasons(plan_stop_switchover(state, view_of(state), "db1")) == [reason]
 
 
 @pytest.mark.parametrize(
@@ -77,12 +77,12 @@ def test_no_handover_that_nobody_wants(state, reason):
     ],
     ids=["never heard", "silent", "hung up", "restarts"],
 )
-def test_no_handover_unless_a_majority_of_the_controllers_stays(gone):
-    assert reasons(plan_handover(STEADY, view_of(STEADY, **gone), "db1")) == [Reason.NOT_REPORTING]
+def test_no_switchover_unless_a_majority_of_the_controllers_stays(gone):
+    assert reasons(plan_stop_switchover(STEADY, view_of(STEADY, **gone), "db1")) == [Reason.NOT_REPORTING]
 
 
-def test_no_handover_to_a_member_whose_controller_has_just_ended():
-    assert plan_handover(FIVE, view_of(FIVE, hung_up={"db2": 0.1}), "db1").target == "db3"
+def test_no_switchover_to_a_member_whose_controller_has_just_ended():
+    assert plan_stop_switchover(FIVE, view_of(FIVE, hung_up={"db2": 0.1}), "db1").target == "db3"
 
 
 def test_a_former_primary_needs_its_controller_until_it_replicates():

@@ -103,9 +103,9 @@ def test_an_address_of_another_tool_is_adopted_only_when_the_primary_opens():
     assert step(REPLACED, LEFT_OVER, 99, mysql=READ_ONLY) is Step.RELEASE
 
 
-def test_an_address_that_was_handed_over_goes_only_for_a_successor():
+def test_an_address_that_was_left_for_good_goes_only_for_a_successor():
     claims = (Claim(4.0, is_open=True), Claim(), Claim(has_successor=True))
-    steps = [decide(claim, LEFT_OVER, closed_seconds=99, is_handed_over=True) for claim in claims]
+    steps = [decide(claim, LEFT_OVER, closed_seconds=99, is_left_for_good=True) for claim in claims]
     assert steps == [Step.NOTHING, Step.NOTHING, Step.RELEASE]
 
 

@@ -131,7 +131,7 @@ async def test_a_replica_that_is_locked_out_again_and_again_must_rest(lead):
 
 
 @in_virtual_time
-async def test_a_slow_leader_hands_over(lead, monkeypatch):
+async def test_a_slow_leader_transfers_its_leadership(lead, monkeypatch):
     db3 = await lead()
     db3.peers = {name: {"gauges": (FAST,), "hears_primary": True, "unheard": ()} for name in db3.peers}
     await db3.passes(1.0)

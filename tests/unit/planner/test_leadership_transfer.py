@@ -102,7 +102,9 @@ def test_the_death_of_a_member_moves_no_leader(silence, successors):
 async def test_the_leader_asks_raft_for_it(monkeypatch):
     asked, log = [], ClusterLog()
     log.state = a_change(Phase.FAILOVER)
-    leader = Leader(log=log, raft=SimpleNamespace(hand_over=asked.append, status=lambda: SimpleNamespace(leader="db2")))
+    leader = Leader(
+        log=log, raft=SimpleNamespace(transfer_leadership=asked.append, status=lambda: SimpleNamespace(leader="db2"))
+    )
     leader._current = True
     monkeypatch.setattr(leader, "view", lambda: view_of("db2", log.state, [{"db2", "db3"}]))
     await leader._decide()
