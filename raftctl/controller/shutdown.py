@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 from typing import Final
 
 from raftctl.cluster.state import ClusterState
-from raftctl.controller.coordination.messages import MemberRequest, OperationResult, PreStop
+from raftctl.controller.coordination.messages import CONTROLLER_STOPS, MemberRequest, OperationResult
 from raftctl.controller.process.tasks import notify, until
 from raftctl.errors import HostError
 from raftctl.hosts.services import ServiceManager
@@ -113,7 +113,7 @@ class Shutdown:
         while not is_switching(self.state()):
             if refusal := self._refusal():
                 return refusal.text
-            result = await self.ask(PreStop(is_controller=True), ASKING_SECONDS)
+            result = await self.ask(CONTROLLER_STOPS, ASKING_SECONDS)
             if result.applied:
                 return await self._learn(result.index)
             if deadline.has_passed:

@@ -61,11 +61,12 @@ from raftctl.controller.coordination import known_members
 from raftctl.controller.coordination.known_members import MemberList
 from raftctl.controller.coordination.leader import READ_SECONDS, TOLERANCE_SECONDS
 from raftctl.controller.coordination.messages import (
+    MYSQLD_STOPS,
     NO_QUORUM,
     NOT_LEADER,
     OUTCOME_UNKNOWN,
+    TURN_TO_STOP,
     OperationResult,
-    PreStop,
     no_quorum,
     refused,
 )
@@ -397,12 +398,12 @@ class Api:
     async def pre_stop(self, request: web.Request) -> web.Response:
         """Ask the leader to do without this member, because this host's mysqld is about to stop."""
         _refuse_parameters(request)
-        return _outcome(await self._node.requests.ask(PreStop()))
+        return _outcome(await self._node.requests.ask(MYSQLD_STOPS))
 
     async def turn_to_stop(self, request: web.Request) -> web.Response:
         """Announce that this host's mysqld stops, unless it should wait for another member's return."""
         _refuse_parameters(request)
-        return _outcome(await self._node.requests.ask(PreStop(asks_for_turn=True)))
+        return _outcome(await self._node.requests.ask(TURN_TO_STOP))
 
     async def introduce(self, request: web.Request) -> web.Response:
         """Accept Raft messages from a host that was added while this one was off."""

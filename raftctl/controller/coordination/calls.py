@@ -164,23 +164,23 @@ class MemberQuestions:
 
     async def facts_of(self, member: str, timeout: float) -> MemberFacts | str:
         """Return what `member` answers to `GET /v1/member`, or an error text if it does not answer."""
-        answer = await self._ask(member, Facts(), timeout)
+        answer = await self._ask(member, messages.MEMBER_STATE, timeout)
         return answer.facts or "it does not answer the controller that was asked"
 
     async def events_of(self, primary: str) -> EventList | None:
-        """Return the primary's scheduled events, None if it does not tell them. See `Facts`."""
-        return (await self._ask(primary, Facts(events=True))).events
+        """Return the primary's scheduled events, None if it does not tell them."""
+        return (await self._ask(primary, messages.SCHEDULED_EVENTS)).events
 
     async def password_of(self, member: str, channel: str) -> Secret:
         answer = await self._ask(member, SourcePassword(channel))
         return Secret(answer.text if answer.done else "")
 
     async def transactions_of(self, primary: str) -> list[ClientSession] | None:
-        return (await self._ask(primary, Facts(transactions=True), TRANSACTIONS_SECONDS)).transactions
+        return (await self._ask(primary, messages.OPEN_TRANSACTIONS, TRANSACTIONS_SECONDS)).transactions
 
     async def clone_mismatch_of(self, member: str) -> str:
         """Return why MySQL could not rebuild `member`, "" if it could or the member does not tell."""
-        answer = await self._ask(member, Facts(clone=True), waiting.ANSWER_SECONDS)
+        answer = await self._ask(member, messages.CLONE_MISMATCH, waiting.ANSWER_SECONDS)
         return answer.text if answer.done else ""
 
     async def table_files_of(self, primary: str, question: table_files.Question) -> table_files.Answer:
@@ -194,8 +194,9 @@ class MemberQuestions:
         self, member: str, planned: PlannedSwitchover, timeout: float
     ) -> tuple[bool, str] | None:
         """Return whether the hook of `member` agrees, and how it ended. None if it has no such hook."""
-        answer = await self._ask(member, Facts(switchover=planned), timeout)
-        return None if answer.facts else (answer.done, answer.text)
+        answer = await self._ask(member, messages.run_before_switchover(planned), timeout)
+        has_no_hook = answer.facts is not None
+        return None if has_no_hook else (answer.done, answer.text)
 
     async def _ask(self, member: str, question: MemberQuestion, timeout: float = PEER_SECONDS) -> MemberAnswer:
         answer = None
@@ -222,15 +223,15 @@ class MemberQuestions:
             case FenceLost(epoch):
                 text, done = await self.fence(epoch)
                 return MemberAnswer(ask.request_id, done=done, text=text)
-            case Facts(transactions=True) if self.transactions:
+            case messages.OPEN_TRANSACTIONS if self.transactions:
                 return MemberAnswer(ask.request_id, done=True, transactions=await self.transactions())
-            case Facts(clone=True) if self.clone_mismatch:
+            case messages.CLONE_MISMATCH if self.clone_mismatch:
                 return MemberAnswer(ask.request_id, done=True, text=await self.clone_mismatch())
-            case Facts(events, planned):
+            case messages.SCHEDULED_EVENTS:
+                return MemberAnswer(ask.request_id, done=True, events=self.events())
+            case Facts(switchover=planned):  # MEMBER_STATE, unless there is a hook to run
                 if planned and self.switchover and (verdict := await self.switchover(member, planned)):
                     return MemberAnswer(ask.request_id, done=verdict[0], text=verdict[1])
-                if events:
-                    return MemberAnswer(ask.request_id, done=True, events=self.events())
                 return MemberAnswer(ask.request_id, done=True, facts=self.facts())
 
     async def _serve_files(self, member: str, request_id: int, question: table_files.Question) -> MemberAnswer:

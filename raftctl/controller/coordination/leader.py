@@ -17,6 +17,7 @@ from raftctl.cluster.request_bodies import FailoverRequest, PlannedRequest, Rest
 from raftctl.cluster.settings.timers import asked_for, with_times
 from raftctl.cluster.state import ClusterState, Phase, Settings
 from raftctl.consensus.types import ChangeRefused, NotLeader
+from raftctl.controller.coordination import messages
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.messages import (
     LeaseGrant,
@@ -64,7 +65,7 @@ TOLERANCE_SECONDS: Final = 0.25  # anybody may ask for metrics, so an answer is 
 TOLERANCE_RETRY_SECONDS: Final = 10.0  # after an error, so that it does not fill the log
 READ_SECONDS: Final = 2.0
 RESHAPE_SECONDS: Final = 5.0
-STOPPING_SECONDS: Final = 3.0  # after its last PreStop, a mysqld has begun to shut down within this time
+STOPPING_SECONDS: Final = 3.0  # after its last MYSQLD_STOPS, a mysqld has begun to shut down within this time
 RECORD_BYTES_MAX: Final = 4000
 KIND_LENGTH_MAX: Final = 50
 WHY_LENGTH_MAX: Final = 900  # in characters; at four bytes each, they still fit in RECORD_BYTES_MAX
@@ -339,14 +340,14 @@ class Leader:
                 return await self.commit(msgspec.structs.replace(command, member=member, by=member))
             case ShowCertificate(certificate):
                 return await self.commit(LearnCertificate(member=member, certificate=certificate))
-            case PreStop(asks_for_turn=True):
+            case messages.TURN_TO_STOP:
                 async with self._granting:
                     await self._end_stops()
                     return await self._follow(plan_turn(self._log.state, self.view(), member))
-            case PreStop(is_controller=True):
+            case messages.CONTROLLER_STOPS:
                 await self._end_stops()
                 return await self._follow(plan_stop_switchover(self._log.state, self.view(), member))
-            case PreStop():
+            case PreStop():  # MYSQLD_STOPS
                 await self._end_stops()
                 if self._log.state.primary not in ("", member):
                     return refused([self._replica_stops(member)])

@@ -123,13 +123,22 @@ class Propose(msgspec.Struct, frozen=True, tag="propose"):
 
 
 class PreStop(msgspec.Struct, frozen=True, tag="pre-stop"):
-    """This member's mysqld stops: replace it as the primary (rule R8), or let commits do without it (rule R6).
+    """The encoding of the three requests below. Send and match them by their names.
 
-    `asks_for_turn`: only announce the stop (rule R23).
-    `is_controller`: mysqld keeps running, and the primary's controller stops for good."""
+    They share one tag, because a leader of the last release drops a message with a tag that it does not know."""
 
     asks_for_turn: bool = False
     is_controller: bool = False
+
+
+MYSQLD_STOPS: Final = PreStop()
+"""This member's mysqld stops: replace it as the primary (rule R8), or let commits do without it (rule R6)."""
+
+TURN_TO_STOP: Final = PreStop(asks_for_turn=True)
+"""Announce that this member's mysqld stops, unless it should wait for another member's return (rule R23)."""
+
+CONTROLLER_STOPS: Final = PreStop(is_controller=True)
+"""The primary's controller stops for good, and its mysqld keeps running: switch over (rule R23)."""
 
 
 class ShowCertificate(msgspec.Struct, frozen=True, tag="show-certificate"):
@@ -188,18 +197,32 @@ class PlannedSwitchover(msgspec.Struct, frozen=True):
 
 
 class Facts(msgspec.Struct, frozen=True, tag="facts"):
-    """Ask a member for its state. The answer is the same as for `GET /v1/member`.
+    """The encoding of the five questions below. They share one tag for the same reason as those of `PreStop`.
 
-    With `events`, a replica asks the primary for its scheduled events instead.
-    With `switchover`, the leader asks the member to run its hook `before_switchover`. A member without that hook
-    answers with its state.
-    With `transactions`, the leader asks the primary for those that a switchover would break.
-    With `clone`, it asks whether MySQL could rebuild the member. If not, the answer's `text` says why."""
+    A member that lacks the hook answers with its state instead. So does a witness for transactions and a CLONE."""
 
     events: bool = False
     switchover: PlannedSwitchover | None = None
     transactions: bool = False
     clone: bool = False
+
+
+MEMBER_STATE: Final = Facts()
+"""Ask a member for what it answers to `GET /v1/member`. That comes as the answer's `facts`."""
+
+SCHEDULED_EVENTS: Final = Facts(events=True)
+"""A replica asks the primary for its scheduled `events`."""
+
+OPEN_TRANSACTIONS: Final = Facts(transactions=True)
+"""The leader asks the primary for the `transactions` that a switchover would break."""
+
+CLONE_MISMATCH: Final = Facts(clone=True)
+"""The leader asks whether MySQL could rebuild the member. If not, the answer's `text` says why."""
+
+
+def run_before_switchover(planned: PlannedSwitchover) -> Facts:
+    """The leader asks the member to run its hook `before_switchover`. The answer is `done` if the hook agrees."""
+    return Facts(switchover=planned)
 
 
 class SourcePassword(msgspec.Struct, frozen=True, tag="source-password"):
@@ -224,7 +247,7 @@ class AskMember(msgspec.Struct, frozen=True, tag="ask-member"):
 
 
 class MemberAnswer(msgspec.Struct, frozen=True, tag="member-answer"):
-    """The reply to AskMember. A Holdings request fills `held`, TableFiles `files`, and Facts one of the others."""
+    """The reply to AskMember. Holdings fills `held`, and TableFiles `files`. The other questions name their field."""
 
     request_id: int
     done: bool
