@@ -6,7 +6,8 @@ from collections.abc import Sequence
 from typing import Final
 
 from raftctl.cluster.rules.maintenance import NO_END
-from raftctl.planner.prediction.estimates import about, backlog_text
+from raftctl.durations import about, whole_units
+from raftctl.planner.prediction.estimates import backlog_text
 from raftctl.reports.facts import MySQLState
 from raftctl.status.advice import problems
 from raftctl.status.issues import zone_text
@@ -73,8 +74,7 @@ def failover_text(status: ClusterStatus) -> str:
     """Say that there was a failover lately, "" if there was none."""
     if (failover := status.recent_failover) is None:
         return ""
-    ago = f"{failover.seconds:.0f} s" if failover.seconds < 120 else f"{failover.seconds / 60:.0f} min"
-    return f"failover from {failover.previous_primary} {ago} ago"
+    return f"failover from {failover.previous_primary} {whole_units(failover.seconds)} ago"
 
 
 def forecast_text(status: ClusterStatus) -> str:

@@ -12,7 +12,8 @@ import msgspec
 from raftctl.cluster.events import Event, Severity
 from raftctl.cluster.rules.maintenance import utc
 from raftctl.cluster.state import Bookmark, HistoryEntry, ToldIssue
-from raftctl.notifications.model import FAILOVER, SWITCHOVER, Occurrence, Situation, make_id, span
+from raftctl.durations import span
+from raftctl.notifications.model import FAILOVER, SWITCHOVER, Occurrence, Situation, make_id
 from raftctl.status.catalogue import entry_of
 from raftctl.status.entry import Urgency
 from raftctl.status.history import (

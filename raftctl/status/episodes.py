@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from raftctl.cluster.events import Event, Severity
 from raftctl.cluster.state import HistoryEntry
-from raftctl.planner.prediction.estimates import about
+from raftctl.durations import about
 from raftctl.status.history import (
     STEPS,
     ChangeKind,

@@ -9,10 +9,10 @@ from raftctl.cluster.rules.maintenance import utc
 from raftctl.cluster.settings.durability import can_commit, stand_ins, wanted_acks
 from raftctl.cluster.settings.zones import commits_leave_zone, is_zoned
 from raftctl.cluster.state import ZONE_DURABILITY, ClusterState, MemberRole, Phase
+from raftctl.durations import about
 from raftctl.planner.evidence.rehearsal import describe_path
 from raftctl.planner.evidence.trust import is_wrong
 from raftctl.planner.members.rebuilds import fullest
-from raftctl.planner.prediction.estimates import about
 from raftctl.reports.error_texts import NO_SPACE
 from raftctl.reports.facts import (
     NO_BINARY_LOG,

@@ -11,8 +11,8 @@ from raftctl.cluster.names import FEED_USER
 from raftctl.cluster.rules.stand_in import may_stand_in
 from raftctl.cluster.settings.durability import stand_ins
 from raftctl.cluster.state import ClusterState, Phase
+from raftctl.durations import hours_text
 from raftctl.planner.evidence.witness import log_in
-from raftctl.planner.prediction.estimates import hours_text
 from raftctl.reports.facts import MySQLState
 from raftctl.reports.witness_log import WitnessLog
 from raftctl.sizes import size_text

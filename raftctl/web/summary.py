@@ -19,7 +19,7 @@ from raftctl.client.wording import (
     quorum_text,
 )
 from raftctl.cluster.state import MemberRole
-from raftctl.planner.prediction.estimates import about, hours_text
+from raftctl.durations import about, hours_text
 from raftctl.reports.facts import MySQLState
 from raftctl.sizes import size_text
 from raftctl.status.headline import cluster_activity

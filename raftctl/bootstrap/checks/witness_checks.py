@@ -9,15 +9,14 @@ from raftctl.bootstrap.checks.finding import Finding, passed, warning
 from raftctl.bootstrap.checks.layout_survey import LayoutSurvey
 from raftctl.bootstrap.checks.reachability import RoundTrips
 from raftctl.bootstrap.checks.script import ask_hosts, run_python
-from raftctl.bootstrap.checks.zone_checks import milliseconds
 from raftctl.cluster.settings.zones import is_too_near
 from raftctl.cluster.state import ClusterState, MemberRole
 from raftctl.controller.witness_log import room
+from raftctl.durations import about, hours_text, milliseconds
 from raftctl.errors import HostError
 from raftctl.hosts.programs import program_source
 from raftctl.hosts.reach import own_place, reach
 from raftctl.inventory.model import InventoryHost
-from raftctl.planner.prediction.estimates import about, hours_text
 from raftctl.sizes import size_text
 from raftctl.status.catalogue import LOG_HOURS_MIN
 from raftctl.status.witness_log import room_needed

@@ -11,6 +11,7 @@ from raftctl.bootstrap.checks.layout_survey import LayoutSurvey
 from raftctl.bootstrap.checks.reachability import RoundTrips
 from raftctl.cluster.settings.zones import LAYOUTS, by_zone
 from raftctl.cluster.state import ClusterState
+from raftctl.durations import milliseconds
 from raftctl.inventory.load import SETTINGS
 from raftctl.planner.prediction.zone_layout import helpful_settings, judge_layout, settled
 from raftctl.status.issues import zone_text
@@ -107,7 +108,3 @@ def _election(layout: ClusterState, slowest: float, *, has_cluster: bool) -> Fin
 
 def _longest(trips: RoundTrips, sources: Collection[str], targets: Collection[str]) -> float | None:
     return max((trips[one, other] for one in sources for other in targets if (one, other) in trips), default=None)
-
-
-def milliseconds(seconds: float) -> str:
-    return f"{1000 * seconds:.{2 if seconds < 0.001 else 1}f} ms"

@@ -12,6 +12,7 @@ import msgspec
 from raftctl.cluster.commands import Cause
 from raftctl.cluster.settings.durability import can_commit, stand_ins
 from raftctl.cluster.state import ClusterState, Phase
+from raftctl.durations import rough_milliseconds
 from raftctl.planner.local.stalls import STALL_SECONDS, has_stalled
 from raftctl.planner.local.vitals import is_far_above
 from raftctl.planner.view import ClusterView, disk_stall
@@ -218,8 +219,11 @@ def _slow_disk(state: ClusterState, view: ClusterView, report: MemberReport) -> 
     figure, name = min(peers, default=(math.inf, ""))
     if not is_far_above(Part.DISK, own.figure, figure):
         return None
-    usual = "" if own.usual is None else f"usually {_ms(own.usual)}, "
-    return Slow(f"its disk takes {_ms(own.figure)} for an fsync ({usual}{_ms(figure)} on {name})", own)
+    usual = "" if own.usual is None else f"usually {rough_milliseconds(own.usual)}, "
+    return Slow(
+        f"its disk takes {rough_milliseconds(own.figure)} for an fsync ({usual}{rough_milliseconds(figure)} on {name})",
+        own,
+    )
 
 
 def _slow_link(state: ClusterState, view: ClusterView, member: str) -> Slow | None:
@@ -229,7 +233,7 @@ def _slow_link(state: ClusterState, view: ClusterView, member: str) -> Slow | No
     ):
         return None
     gauge = max((links[member, peer] for peer in peers), key=lambda gauge: gauge.raised_seconds or 0.0)
-    figures = f"has a round trip of {_ms(gauge.figure)} (usually {_ms(gauge.usual or 0)})"
+    figures = f"has a round trip of {rough_milliseconds(gauge.figure)} (usually {rough_milliseconds(gauge.usual or 0)})"
     if gauge.part is Part.LOSS:
         figures = f"loses {100 * gauge.figure:.0f} % of the packets (usually {100 * (gauge.usual or 0):.0f} %)"
     return Slow(f"its link to {' and '.join(peers)} {figures}", gauge)
@@ -271,7 +275,3 @@ def _bad_links(state: ClusterState, view: ClusterView) -> _Links:
 def replicas_needed(state: ClusterState) -> int:
     """Return for how many other members a commit waits."""
     return state.source_acks if state.engine.traits.counts_acks else len(state.sync_set) // 2
-
-
-def _ms(seconds: float) -> str:
-    return f"{1000 * seconds:.0f} ms" if seconds >= 0.01 else f"{max(1000 * seconds, 0.1):.1f} ms"

@@ -7,8 +7,8 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftctl.cluster.state import ClusterState
+from raftctl.durations import about
 from raftctl.planner.engines import rules_for
-from raftctl.planner.prediction.estimates import about
 from raftctl.planner.prediction.explanation import Explanation, with_observations, work_seconds, work_text
 from raftctl.planner.view import LAG_SECONDS_MAX, ClusterView
 from raftctl.reports.facts import Forecast

@@ -14,11 +14,11 @@ from raftctl.cluster.commands import BeginFailover, Cause, Promote
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.settings.zones import is_zoned, zones_of
 from raftctl.cluster.state import ClusterState
+from raftctl.durations import about
 from raftctl.planner.evidence import witness
 from raftctl.planner.evidence.rehearsal import failures_in
 from raftctl.planner.evidence.trust import Use, refuse_promotion
 from raftctl.planner.members.absences import stands_by
-from raftctl.planner.prediction.estimates import about
 from raftctl.planner.prediction.explanation import (
     Candidate,
     Explanation,
