@@ -331,7 +331,7 @@ class RollingRestart:
     def _plan_switchover(self, status: ClusterStatus) -> PrimaryChange | None:
         """Let the leader choose the target. It knows the priorities, and who must not become the primary.
 
-        Return None for the last old member of a group. It gives up its role by leaving, which the pre-stop command does."""
+        Return None for the last old member of a group. Its pre-stop command lets it leave, which ends its role."""
         change = PrimaryChange(self._cluster, status, "switchover", SwitchoverRequest(), self._given_timeout)
         try:
             change.plan()
