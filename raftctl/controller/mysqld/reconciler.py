@@ -20,12 +20,13 @@ from raftctl.cluster.state import ClusterState, Engine, Phase
 from raftctl.controller.coordination.history import entry_for
 from raftctl.controller.fencing import FencingEscalation
 from raftctl.controller.log_texts import of_action
+from raftctl.controller.mysqld.clone_watch import ClonedData, CloneWatch
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.death_watch import DeathWatch
 from raftctl.controller.mysqld.executor import ActionExecutor
 from raftctl.controller.mysqld.fencer import Fencer
 from raftctl.controller.mysqld.observer import Observer
-from raftctl.controller.mysqld.rebuilder import ClonedData, CloneWatch, Rebuilder
+from raftctl.controller.mysqld.rebuilder import Rebuilder
 from raftctl.controller.mysqld.source_names import must_move, with_source_name
 from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.controller.process.tasks import rest, start_task, wait_for

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from raftctl.controller.mysqld.clone_watch import STALL_SECONDS, STALL_SECONDS_LOCAL, ClonedData, CloneWatch
 from raftctl.controller.mysqld.rebuild_pauses import RETRY_SECONDS, RETRY_SECONDS_MAX
-from raftctl.controller.mysqld.rebuilder import STALL_SECONDS, STALL_SECONDS_LOCAL, ClonedData, CloneWatch
 from raftctl.errors import MySQLError
 from raftctl.member_files import clone_mark
 from raftctl.mysql.replication.clone import CloneProgress, is_donor_busy

@@ -15,9 +15,9 @@ import pytest
 from raftctl.cluster.state import ClusterState, Engine, MemberRole, Phase
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
+from raftctl.controller.mysqld.clone_watch import CloneWatch
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.executor import ActionExecutor
-from raftctl.controller.mysqld.rebuilder import CloneWatch
 from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.errors import HostError, MySQLError
 from raftctl.hosts.held_process import StillExiting

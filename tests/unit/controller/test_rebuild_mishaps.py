@@ -23,10 +23,12 @@ from raftctl.controller import kept_files
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
 from raftctl.controller.kept_files import REQUEST, KeptCopy, Request
+from raftctl.controller.mysqld import clone_watch
 from raftctl.controller.mysqld import executor as executing
 from raftctl.controller.mysqld import rebuilder as rebuilding
+from raftctl.controller.mysqld.clone_watch import BLOCKED_SECONDS, ClonedData, CloneWatch
 from raftctl.controller.mysqld.rebuild_pauses import RETRY_SECONDS, RETRY_SECONDS_MAX
-from raftctl.controller.mysqld.rebuilder import BLOCKED_SECONDS, STALL_STEP_SECONDS, CloneWatch, Rebuilder
+from raftctl.controller.mysqld.rebuilder import STALL_STEP_SECONDS, Rebuilder
 from raftctl.controller.watchers.data import kept_data
 from raftctl.controller.watchers.data.kept_data import KeptDataWatch
 from raftctl.errors import HostError, MySQLError
@@ -316,15 +318,13 @@ async def test_the_note_tells_the_progress_and_what_blocks_it(rebuilder, monkeyp
 def test_a_copy_that_keeps_its_donors_channels_never_counts(tmp_path, monkeypatch, is_removed):
     done = CloneProgress("Completed", "RECOVERY", 1, 1, began="now")
     conn = mock.Mock() if is_removed else mock.Mock(execute=failing(MySQLError("the channel runs")))
-    monkeypatch.setattr(rebuilding, "clone_progress", lambda _: done)
+    monkeypatch.setattr(clone_watch, "clone_progress", lambda _: done)
     clone_mark.save(tmp_path, clone_mark.CloneMark("db1", before="earlier", starts=1))
     watch = CloneWatch(tmp_path)
     with contextlib.nullcontext() if is_removed else pytest.raises(MySQLError):
         watch.clean_copy(conn, has_sources=True)
     assert conn.execute.call_args.args[0] == "RESET REPLICA ALL"
-    assert watch.state(done, sound=True) is (
-        rebuilding.ClonedData.COMPLETE if is_removed else rebuilding.ClonedData.INCOMPLETE
-    )
+    assert watch.state(done, sound=True) is (ClonedData.COMPLETE if is_removed else ClonedData.INCOMPLETE)
 
 
 # --- the statement ---

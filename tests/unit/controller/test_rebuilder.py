@@ -20,7 +20,8 @@ from raftctl.controller.coordination.calls import MemberQuestions
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
 from raftctl.controller.coordination.messages import AskMember, decode
-from raftctl.controller.mysqld.rebuilder import STALL_SECONDS, CloneWatch, Rebuilder
+from raftctl.controller.mysqld.clone_watch import STALL_SECONDS, CloneWatch
+from raftctl.controller.mysqld.rebuilder import Rebuilder
 from raftctl.errors import MySQLError
 from raftctl.member_files import clone_mark
 from raftctl.mysql.binlog.reader import BinlogError, Unreadable

@@ -9,7 +9,7 @@ from dataclasses import replace
 import pytest
 
 from raftctl.cluster.names import RELAXED
-from raftctl.controller.mysqld.rebuilder import ClonedData, CloneWatch
+from raftctl.controller.mysqld.clone_watch import ClonedData, CloneWatch
 from raftctl.controller.watchdog.protocol import WatchdogFiles
 from raftctl.controller.watchers.data.relaxed import RelaxedCommits
 from raftctl.errors import MySQLError

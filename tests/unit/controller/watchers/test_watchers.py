@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
-from raftctl.controller.mysqld.rebuilder import ClonedData
+from raftctl.controller.mysqld.clone_watch import ClonedData
 from raftctl.controller.mysqld.reconciler import WATCHERS
 from raftctl.controller.process.tasks import Periodic
 from raftctl.controller.watchers.base import Session, Watcher

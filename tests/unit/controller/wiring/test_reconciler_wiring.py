@@ -14,7 +14,7 @@ from raftctl import waiting
 from raftctl.cluster.events import Event
 from raftctl.cluster.state import Engine, Phase
 from raftctl.controller.coordination.messages import AskMember, Holdings
-from raftctl.controller.mysqld import rebuilder, reconciler
+from raftctl.controller.mysqld import clone_watch, reconciler
 from raftctl.controller.mysqld.executor import ActionExecutor
 from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.controller.vip.in_controller import VipWatch
@@ -360,8 +360,8 @@ async def test_a_copy_loses_its_donors_channel_and_gets_its_exec_mode_back_befor
     db2, undone = build("db2"), []
     db2.reconciler._clone_watch._save(clone_mark.CloneMark("db3", before="", replica_epoch=1))
     db2.reconciler.watcher(emptied.EmptiedWatch).tables.record = emptied.Record(Emptied(exec_mode="STRICT"))
-    monkeypatch.setattr(rebuilder, "clone_progress", lambda _: mock.Mock(state="Completed", began="2030-01-01"))
-    monkeypatch.setattr(rebuilder, "forget_copied_channel", lambda *_, **__: undone.append("channel"))
+    monkeypatch.setattr(clone_watch, "clone_progress", lambda _: mock.Mock(state="Completed", began="2030-01-01"))
+    monkeypatch.setattr(clone_watch, "forget_copied_channel", lambda *_, **__: undone.append("channel"))
     monkeypatch.setattr(emptied.recipient, "set_exec_mode", lambda _, mode: undone.append(mode))
     db2.reconciler.observer.prepare(mock.Mock())
     assert undone == ["channel", "STRICT"]

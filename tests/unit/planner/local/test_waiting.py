@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from raftctl.controller.mysqld.rebuilder import CloneWatch
+from raftctl.controller.mysqld.clone_watch import CloneWatch
 from raftctl.planner.local.lag import FRESH_SECONDS
 from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
 from raftctl.planner.local.stalls import AwaitedMembers
