@@ -16,7 +16,7 @@ from raftctl.controller.watchers.base import Session
 from raftctl.errors import MySQLError
 from raftctl.member_files.state_file import StateFile
 from raftctl.mysql.replication import clone
-from raftctl.planner.local.memory import ProbeResult
+from raftctl.planner.local.circumstances import ProbeResult
 
 RETRY_SECONDS: Final = 5.0
 

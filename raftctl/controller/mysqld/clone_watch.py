@@ -16,12 +16,7 @@ from raftctl.errors import MySQLError
 from raftctl.member_files import clone_mark
 from raftctl.member_files.clone_mark import CloneMark
 from raftctl.mysql.connection.client import Connection
-from raftctl.mysql.replication.clone import (
-    DROP_DATA,
-    CloneProgress,
-    clone_progress,
-    forget_copied_channel,
-)
+from raftctl.mysql.replication.clone import DROP_DATA, CloneProgress, clone_progress, forget_copied_channel
 from raftctl.planner.local.waiting import Job
 
 STALL_SECONDS: Final = 60.0  # limit for no progress in a stage that needs the donor: its host may be down

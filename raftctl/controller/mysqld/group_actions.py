@@ -52,7 +52,7 @@ from raftctl.planner.group.settings import (
     single_primary_mode,
 )
 from raftctl.planner.local import actions as do
-from raftctl.planner.local.memory import ProbeResult
+from raftctl.planner.local.circumstances import ProbeResult
 
 logger = logging.getLogger(__name__)
 

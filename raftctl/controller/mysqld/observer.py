@@ -22,7 +22,7 @@ from raftctl.mysql.observe.readers import identify
 from raftctl.mysql.observe.running_facts import with_replication_options
 from raftctl.mysql.replication.clone import CloneProgress, clone_progress
 from raftctl.planner.evidence.verdict import FROZEN_SECONDS_MIN
-from raftctl.planner.local.memory import ProbeResult
+from raftctl.planner.local.circumstances import ProbeResult
 from raftctl.planner.local.silence import SilenceMeter
 from raftctl.reports.facts import MySQLState
 from raftctl.reports.observation import Channel, MySQLObservation, Reader, ReceiverState

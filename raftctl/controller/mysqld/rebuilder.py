@@ -31,15 +31,10 @@ from raftctl.mysql.blockers import free_clone
 from raftctl.mysql.connection.client import Connection, connect
 from raftctl.mysql.connection.errors import NotVerified, StatementTimeout
 from raftctl.mysql.erasing import Clearance, OnlyCopy, clear
-from raftctl.mysql.replication.clone import (
-    CloneProgress,
-    Mismatch,
-    discard_prepared_xa,
-    is_donor_busy,
-)
+from raftctl.mysql.replication.clone import CloneProgress, Mismatch, discard_prepared_xa, is_donor_busy
 from raftctl.planner.evidence.high_water import Held
 from raftctl.planner.local import actions as do
-from raftctl.planner.local.memory import ProbeResult
+from raftctl.planner.local.circumstances import ProbeResult
 from raftctl.planner.local.waiting import Job
 from raftctl.planner.members.donors import near_donor, neighbours
 from raftctl.planner.members.rebuilds import channels_in_the_way, may_cancel_itself

@@ -84,7 +84,8 @@ from raftctl.planner.engines import MysqldRules, rules_for
 from raftctl.planner.evidence.high_water import Held
 from raftctl.planner.evidence.reports import awaits_last_writes, is_first_write_near, news
 from raftctl.planner.local import actions as do
-from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
+from raftctl.planner.local.circumstances import Circumstances, ProbeResult
+from raftctl.planner.local.memory import Memory
 from raftctl.planner.local.pacing import CHANGING_SECONDS, STEADY_SECONDS, is_step_of_change
 from raftctl.planner.local.proofs import Answer
 from raftctl.planner.local.rejoining import Pointed
@@ -284,7 +285,7 @@ class MysqldReconciler:
     @property
     def still_seconds(self) -> float:
         """How long nothing has moved on mysqld. A copy of its data directory counts as movement."""
-        return 0.0 if self.keeper.note else round(self._context.clock() - self.memory.moved_at, 1)
+        return 0.0 if self.keeper.note else round(self._context.clock() - self.memory.movement.moved_at, 1)
 
     @property
     def confirmed(self) -> bool:

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.errors import MySQLError
 from raftctl.host_port import split_address
-from raftctl.planner.local.memory import ProbeResult
+from raftctl.planner.local.circumstances import ProbeResult
 from raftctl.raftnode.addresses import HostAddress
 
 

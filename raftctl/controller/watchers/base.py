@@ -21,7 +21,8 @@ from raftctl.mysql.connection.client import Connection, connect
 from raftctl.mysql.connection.sessions import WATCHER
 from raftctl.mysql.group.plugin import never_wait
 from raftctl.mysql.observe.files import ServerFiles
-from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
+from raftctl.planner.local.circumstances import Circumstances, ProbeResult
+from raftctl.planner.local.memory import Memory
 from raftctl.planner.local.step import LocalStep
 from raftctl.planner.primary.lease import Lease
 from raftctl.reports.facts import MemberReport

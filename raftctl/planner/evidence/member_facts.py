@@ -35,7 +35,7 @@ def member_facts(
         primary_held=of_primary.transactions if of_primary else GTIDSet(),
         executed_earlier=earlier.observation.gtid_executed if earlier and earlier.observation else None,
         primary_long_ago=book.executed_long_ago(state.primary),
-        still_seconds=round(now - memory.moved_at, 1) if memory else None,
+        still_seconds=round(now - memory.movement.moved_at, 1) if memory else None,
         wait=memory.waiting.wait(now) if memory else None,
     )
 

@@ -6,7 +6,7 @@ for the other controllers. The caller runs the plan's actions one by one. After 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from typing import Final
 
 import msgspec
@@ -16,17 +16,20 @@ from raftctl.cluster.settings.durability import can_do_without_a_replica, may_lo
 from raftctl.cluster.state import ClusterState, Engine, Phase
 from raftctl.planner.engines import MysqldRules, rules_for
 from raftctl.planner.evidence import rehearsal
-from raftctl.planner.evidence.high_water import Held, HighWater, needs_purged, unreplicated
-from raftctl.planner.evidence.trust import drawback, refuse_switchover
+from raftctl.planner.evidence.high_water import Held, HighWater
 from raftctl.planner.evidence.verdict import has_successor, is_slow
+from raftctl.planner.group.context import group_context
 from raftctl.planner.group.memory import GroupMemory
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.apply_rate import ApplyRate
-from raftctl.planner.local.errant_repair import Findings, amend
-from raftctl.planner.local.flusher import FlusherChoice, FlusherFacts
+from raftctl.planner.local.circumstances import Circumstances, ProbeResult
+from raftctl.planner.local.errant_repair import amend
+from raftctl.planner.local.flusher import FlusherChoice
 from raftctl.planner.local.lag import WriteAges
+from raftctl.planner.local.movement import SETTLED, Movement
 from raftctl.planner.local.outside_acks import OutsideAcks
-from raftctl.planner.local.pacing import RETRY_SECONDS, ActionBackoff, Pace, closes
+from raftctl.planner.local.own_facts import own_unreplicated, unanswered_facts
+from raftctl.planner.local.pacing import RETRY_SECONDS, ActionBackoff, Pace, closes, delays_change
 from raftctl.planner.local.proofs import Answer, Proofs
 from raftctl.planner.local.replicated import Replicated
 from raftctl.planner.local.sources import Following
@@ -38,22 +41,19 @@ from raftctl.planner.local.stalls import (
     JoinBackoff,
     StalledCommits,
     Stopwatch,
-    backlog_awaits_members,
     closed_primary,
     reset_applier,
     stalled_applier,
 )
 from raftctl.planner.local.synced import SyncedBacklog
-from raftctl.planner.local.waiting import Job, WaitMeter
+from raftctl.planner.local.waiting import WaitMeter
 from raftctl.planner.local.witness_log import may_ship
 from raftctl.planner.plans import (
     Authority,
     CatchUp,
-    Closure,
     Commits,
     Data,
     Due,
-    GroupContext,
     LocalContext,
     LocalPlan,
     LogToFetch,
@@ -61,94 +61,15 @@ from raftctl.planner.plans import (
 )
 from raftctl.planner.semi_sync import last_writes, recovery
 from raftctl.planner.semi_sync.catch_up import Limits, Relaxation
-from raftctl.planner.view import ClusterView, receives, version_of
+from raftctl.planner.view import ClusterView, receives
 from raftctl.reports.differences import differs
-from raftctl.reports.facts import (
-    BROKEN_RELAY_LOG,
-    STALLED_SECONDS,
-    Blocker,
-    Fitness,
-    LongStatement,
-    MemberReport,
-    MySQLFacts,
-    MySQLState,
-    PathFailure,
-    Stall,
-)
-from raftctl.reports.group_view import is_expelled, is_vouched_for
+from raftctl.reports.facts import BROKEN_RELAY_LOG, STALLED_SECONDS, MemberReport, MySQLFacts, MySQLState
 from raftctl.reports.observation import MySQLObservation
 
 FIRST_WRITE_SECONDS: Final = 1.0  # clients usually send their first write within this time after a promotion
 ACCOUNTS_SECONDS: Final = 30.0  # the time between two checks that all replication accounts exist
 TEST_SECONDS: Final = 3.0  # the shortest time between two empty transactions that test the commit
 REPAIR_SECONDS: Final = 5.0  # the same for repairs of accounts
-_SETTLED: Final = frozenset({MySQLState.PRIMARY, MySQLState.REPLICA})
-
-
-class ProbeResult(msgspec.Struct, frozen=True):
-    """The result of one probe of mysqld. `session` increases with every new connection.
-
-    If the probe fails, `observation` is None and `state` is DOWN, UNRESPONSIVE or UNKNOWN.
-    Exception: after a timeout, `state` is None if it is too early to declare mysqld UNRESPONSIVE."""
-
-    session: int
-    observation: MySQLObservation | None = None
-    state: MySQLState | None = None
-    error: str = ""
-
-
-class Circumstances(msgspec.Struct, frozen=True, kw_only=True):
-    """What the controller knows besides the result of probing mysqld.
-
-    The classes LocalContext and MySQLFacts explain most fields."""
-
-    confirmed: bool  # the controller has caught up with the leader. Read it before the probe, like the cluster state
-    ships: bool = False  # the shipper has not ended. Read this before the probe, too
-    lease_valid: bool = False
-    was_primary: bool = False  # the controller's last process ended as the primary's
-    incomplete: bool = False
-    unverified: bool = False
-    errant: GTIDSet = GTIDSet()
-    reports: Mapping[str, MemberReport] = {}
-    findings: Findings = Findings()
-    password_in_use: bool = True
-    disk_waits_seconds: float = 0.0
-    unanswered_seconds: float = 0.0  # without the time in which mysqld was busy
-    started_read_only: bool = False  # mysqld has started, but not answered yet
-    fitness: Fitness = Fitness()
-    rebuildable: bool = False
-    unsynced: bool = False
-    forgot: bool = False
-    flushed: bool = False
-    torn: bool = False
-    flusher: FlusherFacts = FlusherFacts()
-    relaxed: bool = False
-    silent: frozenset[str] = frozenset()  # their `reports` are out of date
-
-    is_copy: bool = False  # the other controllers have found another machine at this member's address
-    killed: bool = False
-    rebuilding: bool = False
-    disk_full: str = ""
-    damage: str = ""
-    saved: str = ""
-    note: str = ""
-    job: Job = Job()
-    blockers: tuple[Blocker, ...] = ()
-    long_statement: LongStatement | None = None
-    rebuild_obstacle: str | None = ""
-    applier_awaits_members: bool = False  # on a group's new primary, it stands in a commit that writes nothing
-    stall: Stall | None = None
-    commit_is_slow: bool = False
-    is_draining: bool = False
-    failed_paths: dict[str, PathFailure] = {}
-    answering_sources: frozenset[str] = frozenset()
-    unchecked_sources: frozenset[str] = frozenset()
-    kept_backlog: GTIDSet = GTIDSet()
-    spare_backlog: GTIDSet = GTIDSet()
-
-    @property
-    def heard(self) -> dict[str, MemberReport]:
-        return {name: report for name, report in self.reports.items() if name not in self.silent}
 
 
 def _authority(known: Circumstances) -> Authority:
@@ -195,13 +116,11 @@ class Memory:
         self.went_backwards = ""  # how, at the last probe
         self.is_slow = False  # known only in a MySQL group, where the member itself must act on it
         self.stands_by = False  # it waits for the new primary's backlog, so that member's reports must trigger a probe
-        self.moved_at = now  # when something last moved on this mysqld
+        self.movement = Movement(now)
         self.write_ages = WriteAges()
         self.waiting = WaitMeter(me)
         self._awaited = AwaitedMembers()
         self._same_transaction = Stopwatch()
-        self._executed = GTIDSet()
-        self._visited: set[object] = set()  # where it has been since its last transaction
         self._twin = ""
         self._replaces_relay_log = False
         self._pace = Pace()
@@ -362,25 +281,11 @@ class Memory:
     ) -> None:
         is_hindered = known.stall or known.blockers or self._me in known.failed_paths
         is_applying = seen is not None and seen.is_read_only and bool(seen.gtid_owned) and not is_hindered
-        has_committed = seen is not None and seen.gtid_executed != self._executed
+        has_committed = seen is not None and seen.gtid_executed != self.movement.executed
         is_long = self._same_transaction.note(is_applying, now, anew=has_committed) >= APPLIER_SECONDS
-        self._note_movement(seen, known, now, is_applying=is_applying)
+        self.movement.note(self.report, seen, known, now, is_applying=is_applying)
         missing = seen.backlog | self.write_ages.missing(seen.gtid_executed) if seen else GTIDSet()
         self.waiting.note(state, self.report, known.job, now, missing=missing.count(), is_in_long_transaction=is_long)
-
-    def _note_movement(
-        self, seen: MySQLObservation | None, known: Circumstances, now: float, *, is_applying: bool
-    ) -> None:
-        """One long transaction of the applier counts as movement, and so do the bytes of a CLONE. A circle does not."""
-        state = self.report.mysql.state if self.report.mysql else None
-        if seen is not None and seen.gtid_executed != self._executed:
-            self._executed, self._visited = seen.gtid_executed, set()
-        position = (self.report.epoch, state, known.note)
-        if state in _SETTLED:
-            self._visited &= {position}  # it has arrived, so its next fault begins a new way
-        if position not in self._visited or is_applying:
-            self.moved_at = now
-        self._visited.add(position)
 
     def _end_unresponsive(self, state: ClusterState, known: Circumstances) -> tuple[do.Action, ...]:
         """Return the action that stops an unresponsive local mysqld, or () to keep waiting.
@@ -440,7 +345,15 @@ class Memory:
             lost=self.high_water.held.lost,
             has_given_up=self._has_given_up(known),
             catch_up=self._catch_up(state, seen, known, now),
-            group=self._group_context(state, seen, known, now),
+            group=group_context(
+                state,
+                self.report,
+                seen,
+                known,
+                stays_closed=self._closed.is_due(now),
+                may_join=self._join_backoff.is_due(now),
+                is_slow=self.is_slow,
+            ),
         )
 
     def _has_given_up(self, known: Circumstances) -> bool:
@@ -472,35 +385,6 @@ class Memory:
             return None
         is_sound = not (known.incomplete or known.unverified or self._has_given_up(known))
         return recovery.log_to_fetch(state, self.report, known.heard) if is_sound else None
-
-    def _group_context(
-        self, state: ClusterState, seen: MySQLObservation | None, known: Circumstances, now: float
-    ) -> GroupContext:
-        """`GroupMemory.observed` adds the rest."""
-        group = seen.group if seen else None
-        primary = known.reports[state.primary].observation if state.primary in known.reports else None
-        heard = (report.observation for name, report in known.heard.items() if name != self._me)
-        others = [one.group for one in heard if one and one.group]
-        return GroupContext(
-            is_expelled=group is not None and is_expelled(group, others),
-            is_vouched_for=group is not None and is_vouched_for(group, others),
-            closure=Closure.UNEXPLAINED if self._closed.is_due(now) else Closure.NONE,
-            may_join=self._join_backoff.is_due(now),
-            newer_primary=primary.version
-            if primary and group and version_of(primary)[:2] > version_of(seen)[:2]
-            else "",
-            needs_purged=bool(
-                seen and group and not group.members and needs_purged(state, self._me, seen, known.reports)
-            ),
-            primary_awaits_members=any(map(backlog_awaits_members, known.heard.values())),
-            has_rows_in_doubt=group is not None and refuse_switchover(self.report) is not None,
-            is_poor_successor=group is not None
-            and (
-                self.is_slow
-                or drawback(self.report) > 0
-                or any(m not in state.locked for m in rehearsal.lasting_failures(state, known.reports, self._me))
-            ),
-        )
 
     def _catch_up(
         self, state: ClusterState, seen: MySQLObservation | None, known: Circumstances, now: float
@@ -564,21 +448,7 @@ class Memory:
                 MySQLState.REBUILDING, last, errant=plan.errant, incomplete=True, prepares_rebuild=not known.incomplete
             )
         if seen is None:
-            word = probe.state or (before.state if before else MySQLState.UNKNOWN)
-            facts = MySQLFacts(word, last, error=probe.error, disk_full=known.disk_full, incomplete=known.incomplete)
-            facts = msgspec.structs.replace(facts, rebuild_obstacle=known.rebuild_obstacle)
-            if word is MySQLState.DOWN and known.note:
-                facts = msgspec.structs.replace(facts, starting=True)
-            if (
-                word is MySQLState.DOWN
-                and before
-                and (before.state is MySQLState.REBUILDING or before.restarts_for_rebuild)
-            ):
-                facts = msgspec.structs.replace(facts, restarts_for_rebuild=True)
-            # These belong to `last`.
-            return msgspec.structs.replace(
-                facts, harmless=self.report.harmless, unreplicated=self._unreplicated(state, last, known)
-            )
+            return unanswered_facts(state, self.report, probe, known)
         errant = known.errant if state.primary != self._me else GTIDSet()
         return MySQLFacts(
             self._rules(state.engine).describe(state, self._me, seen),
@@ -595,7 +465,7 @@ class Memory:
             commits_wait_seconds=self._commits.seconds,
             backlog_seconds=self._rate.backlog_seconds,
             keeps_failing=bool(self._backoff.trouble(plan.note)),
-            unreplicated=self._unreplicated(state, seen, known),
+            unreplicated=own_unreplicated(state, self._me, seen, known),
             stall=known.stall,
             prepares_rebuild=plan.rebuilds and not known.incomplete,
             rebuild_obstacle=known.rebuild_obstacle,
@@ -627,11 +497,6 @@ class Memory:
         behind = self.write_ages.behind_seconds(mysql.observation, now, replicates=False)
         return msgspec.structs.replace(self.report, mysql=msgspec.structs.replace(mysql, behind_seconds=behind))
 
-    def _unreplicated(self, state: ClusterState, seen: MySQLObservation | None, known: Circumstances) -> GTIDSet:
-        if seen is None or seen.group is not None or self._me != state.last_primary:
-            return GTIDSet()  # a MySQL group refuses SET GLOBAL gtid_purged
-        return unreplicated(state, self._me, seen, known.reports) - known.findings.harmless
-
     def _error(self, plan: LocalPlan) -> str:
         # A failed rebuild may wait for an operator.
         return self._backoff.trouble(plan.note) or self.failure or (self._not_rebuilt if plan.rebuilds else "")
@@ -641,7 +506,7 @@ class Memory:
         mysql = self.report.mysql.state if self.report.mysql is not None else None
         group = seen.group if (seen := self.report.observation) else None
         elects = group is not None and group.is_electing  # applications follow only when a probe finds the winner
-        settled = mysql in _SETTLED and not self._delays_change(state) and not elects
+        settled = mysql in SETTLED and not delays_change(state, self._me) and not elects
         if seen is not None and now - self._opened_at < FIRST_WRITE_SECONDS:
             settled &= seen.semi_sync.clients >= state.source_acks  # FlushPendingAcks follows a replica's login
         # To poll a dead mysqld would only take processor time from the change of primary.
@@ -654,20 +519,6 @@ class Memory:
         is_urgent = 0 < self._commits.seconds < state.settings.silence_deadline and can_go_on
         longest = state.settings.election_timeout / (10 if is_urgent else 2)
         return RETRY_SECONDS if self.failure else min(rest, longest)
-
-    def _delays_change(self, state: ClusterState) -> bool:
-        """Whether a change of primary waits for this mysqld."""
-        match state.phase:
-            case Phase.STEADY | Phase.UNINITIALIZED:
-                return False
-            case Phase.PREPARING:
-                return self._me in state.early
-            case Phase.SWITCHOVER:
-                return self._me in (state.previous_primary, state.target)
-            case Phase.PROMOTING:
-                return self._me == state.primary
-            case Phase.FAILOVER:
-                return True
 
     # --- acting ----------------------------------------------------------------------------------------
 

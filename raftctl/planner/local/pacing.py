@@ -209,3 +209,18 @@ class Pace:
         if settled:
             return STEADY_SECONDS
         return min(max(CHANGING_SECONDS, _SHARE * (now - self._since)), STEADY_SECONDS)
+
+
+def delays_change(state: ClusterState, me: str) -> bool:
+    """Whether a change of primary waits for the mysqld of `me`."""
+    match state.phase:
+        case Phase.STEADY | Phase.UNINITIALIZED:
+            return False
+        case Phase.PREPARING:
+            return me in state.early
+        case Phase.SWITCHOVER:
+            return me in (state.previous_primary, state.target)
+        case Phase.PROMOTING:
+            return me == state.primary
+        case Phase.FAILOVER:
+            return True

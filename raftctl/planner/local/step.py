@@ -18,10 +18,11 @@ from raftctl.planner.engines import rules_for
 from raftctl.planner.evidence.reports import is_outdated_primary
 from raftctl.planner.group.memory import why_to_end
 from raftctl.planner.local import actions as do
+from raftctl.planner.local.circumstances import Circumstances, ProbeResult
 from raftctl.planner.local.drain import Drain
 from raftctl.planner.local.failsafe import Agreement, TermsKeeper
 from raftctl.planner.local.lag import LagMeter
-from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
+from raftctl.planner.local.memory import Memory
 from raftctl.planner.local.proofs import Answer
 from raftctl.planner.local.stalls import HANGING_SECONDS
 from raftctl.planner.plans import LocalPlan

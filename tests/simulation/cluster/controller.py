@@ -20,8 +20,8 @@ from raftctl.planner.evidence.reports import ReportBook
 from raftctl.planner.leader_step import LeaderStep
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.actions import Action
+from raftctl.planner.local.circumstances import Circumstances, ProbeResult
 from raftctl.planner.local.flusher import FlusherFacts
-from raftctl.planner.local.memory import Circumstances, ProbeResult
 from raftctl.planner.local.step import LocalStep, Turn
 from raftctl.planner.local.synced import Sync
 from raftctl.planner.plans import Verdict

@@ -16,7 +16,7 @@ from raftctl.cluster.request_bodies import PlannedRequest, RebuildRequest
 from raftctl.planner.advised import refused_commands
 from raftctl.planner.evidence.member_facts import member_facts
 from raftctl.planner.local import actions as do
-from raftctl.planner.local.memory import Circumstances
+from raftctl.planner.local.circumstances import Circumstances
 from raftctl.planner.local.waiting import Job
 from raftctl.planner.prediction.fault_tolerance import predict_tolerance
 from raftctl.planner.refusal import Refusal

@@ -18,7 +18,7 @@ from raftctl.cluster import commands as c
 from raftctl.cluster.settings.durability import wanted_acks
 from raftctl.cluster.state import Engine, Member, MemberRole, Phase
 from raftctl.planner.local import actions as do
-from raftctl.planner.local.memory import Circumstances
+from raftctl.planner.local.circumstances import Circumstances
 from raftctl.planner.plans import Reshape
 from raftctl.planner.semi_sync import membership_rules
 from raftctl.planner.view import ClusterView

@@ -15,7 +15,7 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.names import ADMIN_USER, FEED_USER, SHIPPER_UUID
 from raftctl.cluster.state import Phase
 from raftctl.controller.watchers.replication.witness_log import WITNESS_SECONDS
-from raftctl.planner.local.memory import Circumstances
+from raftctl.planner.local.circumstances import Circumstances
 from raftctl.planner.local.witness_log import Mark, is_fenced, may_ship, name_of, synced
 from raftctl.planner.view import UP_STATES
 from raftctl.reports.facts import MemberReport

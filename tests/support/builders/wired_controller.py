@@ -28,7 +28,7 @@ from raftctl.hosts.held_process import MysqldKiller
 from raftctl.member_files.config import Secrets
 from raftctl.migrations.log import edge
 from raftctl.planner.local import actions as do
-from raftctl.planner.local.memory import ProbeResult
+from raftctl.planner.local.circumstances import ProbeResult
 from raftctl.planner.plans import LocalPlan
 from raftctl.raftnode.raft_node import RaftStatus
 from raftctl.reports.clocks import ClockStamp

@@ -13,7 +13,7 @@ from raftctl.controller.mysqld import executor as executing
 from raftctl.controller.watchers.sources import backlog
 from raftctl.controller.watchers.sources.backlog import BacklogWatch
 from raftctl.controller.watchers.sources.passwords import SourceWatch
-from raftctl.planner.local.memory import ProbeResult
+from raftctl.planner.local.circumstances import ProbeResult
 from raftctl.reports.sources import SourceFacts
 from tests.support.builders.planner_builders import a_source, gtids
 from tests.unit.controller.test_executor import a_new_controller

@@ -30,7 +30,7 @@ from raftctl.mysql.connection.admin_port import FILES
 from raftctl.mysql.connection.client import Endpoint
 from raftctl.mysql.connection.errors import LockWaitTimeout, StatementTimeout
 from raftctl.planner.local.actions import EnableWrites
-from raftctl.planner.local.memory import Circumstances, ProbeResult
+from raftctl.planner.local.circumstances import Circumstances, ProbeResult
 from raftctl.planner.primary.lease import Lease
 from raftctl.reports.facts import MySQLState
 from raftctl.reports.observation import MySQLObservation

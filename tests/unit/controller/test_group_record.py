@@ -17,7 +17,7 @@ from raftctl.mysql.connection.admin_port import FILES
 from raftctl.mysql.observe.files import ServerFiles
 from raftctl.planner.group.record import Entry, Foreign, GroupRecord, bootstrapped
 from raftctl.planner.local import actions as do
-from raftctl.planner.local.memory import ProbeResult
+from raftctl.planner.local.circumstances import ProbeResult
 from raftctl.planner.local.stalls import CLOSED_SECONDS
 from raftctl.reports.group_view import GroupView
 from tests.support.builders.settings import some_settings

@@ -20,7 +20,7 @@ from raftctl.controller.mysqld.reconciler import MysqldReconciler
 from raftctl.mysql.connection.client import Endpoint
 from raftctl.mysql.replication import replica
 from raftctl.planner.local import actions as do
-from raftctl.planner.local.memory import Circumstances, ProbeResult
+from raftctl.planner.local.circumstances import Circumstances, ProbeResult
 from raftctl.planner.local.pacing import CHANGING_SECONDS
 from raftctl.planner.primary.lease import Lease
 from raftctl.secret import Secret

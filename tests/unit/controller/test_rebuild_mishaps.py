@@ -44,7 +44,7 @@ from raftctl.mysql.replication.clone import DROP_DATA, AfterClone, CloneProgress
 from raftctl.mysql.replication.replica import Source
 from raftctl.planner.evidence.high_water import Held
 from raftctl.planner.local import actions as do
-from raftctl.planner.local.memory import ProbeResult
+from raftctl.planner.local.circumstances import ProbeResult
 from raftctl.planner.primary.lease import Lease
 from raftctl.planner.semi_sync.sync_set import GONE_SECONDS
 from raftctl.reports.facts import Fitness, MySQLState

@@ -29,7 +29,7 @@ from raftctl.mysql.binlog.saved import Saved
 from raftctl.mysql.replication.clone import Mismatch
 from raftctl.planner.evidence.high_water import Held
 from raftctl.planner.local import actions as do
-from raftctl.planner.local.memory import ProbeResult
+from raftctl.planner.local.circumstances import ProbeResult
 from raftctl.planner.primary.lease import Lease
 from tests.support.builders.planner_builders import a_change, a_replica, a_state, applied, gtids
 from tests.support.builders.settings import some_settings

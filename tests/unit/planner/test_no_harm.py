@@ -11,9 +11,10 @@ from raftctl.cluster.request_bodies import RebuildRequest
 from raftctl.cluster.state import Drain, HistoryEntry, MemberRole, Pause, Phase
 from raftctl.planner.backup_duties import last_rebuild
 from raftctl.planner.local import actions as do
+from raftctl.planner.local.circumstances import Circumstances, ProbeResult
 from raftctl.planner.local.errant_repair import Findings
 from raftctl.planner.local.failsafe import Agreement
-from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
+from raftctl.planner.local.memory import Memory
 from raftctl.planner.local.stalls import HANGING_SECONDS
 from raftctl.planner.local.step import LocalStep
 from raftctl.planner.members.absences import Absence, Kind, announcement, under_way

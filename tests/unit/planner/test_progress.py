@@ -6,7 +6,8 @@ import pytest
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.state import Phase
-from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
+from raftctl.planner.local.circumstances import Circumstances, ProbeResult
+from raftctl.planner.local.memory import Memory
 from raftctl.planner.local.stalls import Acks, Sessions, StallJudge, WriteTest
 from raftctl.planner.semi_sync import membership_rules
 from raftctl.planner.semi_sync.failover import consider_failover
@@ -79,7 +80,7 @@ def test_what_counts_as_movement(probe, moved_at):
     memory = Memory("db2", 0.0)
     for now in range(30):
         memory.observed(a_state(version=now), probe(now), Circumstances(confirmed=True), now)
-    assert memory.moved_at == moved_at
+    assert memory.movement.moved_at == moved_at
 
 
 @pytest.mark.parametrize(

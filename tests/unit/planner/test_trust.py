@@ -15,7 +15,8 @@ from raftctl.controller.api.role import RoleAnswer, is_healthy_replica, replica_
 from raftctl.planner.backup_duties import whole_replicas
 from raftctl.planner.evidence.trust import Use, distrust
 from raftctl.planner.local import actions as do
-from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
+from raftctl.planner.local.circumstances import Circumstances, ProbeResult
+from raftctl.planner.local.memory import Memory
 from raftctl.planner.prediction.fault_tolerance import predict_tolerance
 from raftctl.planner.refusal import Reason
 from raftctl.planner.requests import RequestPlan, plan_request

@@ -11,7 +11,8 @@ from raftctl.planner import semi_sync
 from raftctl.planner.evidence.verdict import is_worth_waiting, judge
 from raftctl.planner.group.settings import QUEUE_MAX, may_fall_behind
 from raftctl.planner.local import actions as do
-from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
+from raftctl.planner.local.circumstances import Circumstances, ProbeResult
+from raftctl.planner.local.memory import Memory
 from raftctl.planner.local.vitals import Meter, ProbeWait, Sample, Signs
 from raftctl.planner.primary.handover import HELPED_SECONDS, quicker_leaders
 from raftctl.planner.primary.lease import may_be_granted

@@ -10,7 +10,8 @@ from raftctl.cluster.request_bodies import RemoveRequest
 from raftctl.cluster.state import CLUSTER_VERSION, Loss, MemberRole, Phase, StandIn
 from raftctl.planner.evidence.high_water import Held
 from raftctl.planner.local import actions as do
-from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
+from raftctl.planner.local.circumstances import Circumstances, ProbeResult
+from raftctl.planner.local.memory import Memory
 from raftctl.planner.local.replicated import Replicated, at_promotion
 from raftctl.planner.local.witness_log import Mark, damaged, opened
 from raftctl.planner.plans import Compare, LogToFetch, Wait

@@ -7,7 +7,8 @@ import pytest
 from raftctl.cli.views.nagios import Level, Topic, judge
 from raftctl.client.wording import catch_ups
 from raftctl.cluster.state import Phase
-from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
+from raftctl.planner.local.circumstances import Circumstances, ProbeResult
+from raftctl.planner.local.memory import Memory
 from raftctl.planner.prediction.estimates import backlog_text
 from raftctl.reports.facts import MySQLState, Wait
 from raftctl.reports.observation import ReceiverState

@@ -25,7 +25,7 @@ from raftctl.member_files.state_file import StateFile
 from raftctl.mysql.binlog.row_changes import Proof, prove
 from raftctl.mysql.binlog.search import Position, end_of_log
 from raftctl.planner.local import errant_repair as rules
-from raftctl.planner.local.memory import Circumstances, ProbeResult
+from raftctl.planner.local.circumstances import Circumstances, ProbeResult
 from raftctl.planner.view import UP_STATES
 from raftctl.reports.facts import MemberReport, MySQLState
 from raftctl.reports.observation import MySQLObservation

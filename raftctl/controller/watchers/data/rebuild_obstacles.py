@@ -9,7 +9,7 @@ import msgspec
 from raftctl.controller.watchers.base import Watcher
 from raftctl.controller.watchers.data.kept_data import KeptDataWatch
 from raftctl.errors import MySQLError
-from raftctl.planner.local.memory import Circumstances, ProbeResult
+from raftctl.planner.local.circumstances import Circumstances, ProbeResult
 from raftctl.planner.members.rebuilds import channels_in_the_way, is_candidate
 
 CHECK_SECONDS: Final = 15.0

@@ -25,7 +25,7 @@ from raftctl.mysql.connection.sessions import end_own_sessions
 from raftctl.mysql.observe.files import redo_files
 from raftctl.mysql.replication.relay_files import listed, sync_file
 from raftctl.mysql.replication.relay_log import in_time
-from raftctl.planner.local.memory import Circumstances, ProbeResult
+from raftctl.planner.local.circumstances import Circumstances, ProbeResult
 
 logger = logging.getLogger(__name__)
 

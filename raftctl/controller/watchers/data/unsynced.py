@@ -23,7 +23,7 @@ from raftctl.member_files.state_file import StateFile
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.replication import relay_log
 from raftctl.mysql.replication.relay_log import RelayLogs
-from raftctl.planner.local.memory import Circumstances, ProbeResult
+from raftctl.planner.local.circumstances import Circumstances, ProbeResult
 from raftctl.reports.observation import MySQLObservation
 
 SYNC_SECONDS: Final = 1.0  # this bounds what a loss of power can take, and how long a proof of a copy takes

@@ -13,7 +13,7 @@ from raftctl.errors import MySQLError
 from raftctl.mysql import blockers
 from raftctl.mysql.connection.client import connect_aside
 from raftctl.mysql.observe import long_statement
-from raftctl.planner.local.memory import Circumstances, ProbeResult
+from raftctl.planner.local.circumstances import Circumstances, ProbeResult
 from raftctl.planner.local.stalls import APPLIER_SECONDS
 from raftctl.reports.facts import Blocker, LongStatement
 

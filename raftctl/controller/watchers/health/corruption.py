@@ -17,7 +17,7 @@ from raftctl.errors import MySQLError
 from raftctl.migrations.log.quotes import without_quotes
 from raftctl.mysql.connection import variables
 from raftctl.mysql.observe.running_facts import innodb_corruption
-from raftctl.planner.local.memory import Circumstances, ProbeResult
+from raftctl.planner.local.circumstances import Circumstances, ProbeResult
 
 logger = logging.getLogger(__name__)
 

@@ -30,7 +30,7 @@ import msgspec
 
 from raftctl.controller.watchers.base import Watcher
 from raftctl.mysql.observe.files import directories_of
-from raftctl.planner.local.memory import Circumstances, ProbeResult
+from raftctl.planner.local.circumstances import Circumstances, ProbeResult
 from raftctl.reports.facts import STALLED_SECONDS
 
 logger = logging.getLogger(__name__)

@@ -36,7 +36,7 @@ from raftctl.mysql.profile import profile_for
 from raftctl.mysql.requirements.data_record import DataRecord, FilterTracker, skipped_between
 from raftctl.mysql.requirements.row import Others, Server
 from raftctl.mysql.requirements.table import COMPARED, UNFIT, judge_running
-from raftctl.planner.local.memory import Circumstances, ProbeResult
+from raftctl.planner.local.circumstances import Circumstances, ProbeResult
 from raftctl.reports.facts import Fitness, PathFailure, Shared, Violated
 from raftctl.reports.observation import MySQLObservation, ReceiverState
 

@@ -17,8 +17,8 @@ from raftctl.mysql.connection.certificates import expect
 from raftctl.mysql.connection.client import Endpoint, connect, connect_aside
 from raftctl.mysql.connection.errors import ConnectTimeout, TooManyConnections
 from raftctl.mysql.observe.progress import in_init_connect
+from raftctl.planner.local.circumstances import Circumstances, ProbeResult
 from raftctl.planner.local.logins import HangingLogins, are_suspect
-from raftctl.planner.local.memory import Circumstances, ProbeResult
 from raftctl.reports.facts import MemberReport, MySQLState, Stall
 
 LOOK_SECONDS: Final = 2.0

@@ -32,7 +32,7 @@ from raftctl.mysql.replication.replica import wait_applied
 from raftctl.planner.evidence.verdict import BUSY_SECONDS
 from raftctl.planner.evidence.witness import log_in
 from raftctl.planner.group.election import judge_election
-from raftctl.planner.local.memory import Circumstances, ProbeResult
+from raftctl.planner.local.circumstances import Circumstances, ProbeResult
 from raftctl.planner.local.stalls import Acks, Sessions, StallJudge, WriteTest
 from raftctl.planner.view import UP_STATES
 from raftctl.reports.facts import STALLED_SECONDS, PathFailure, Violated

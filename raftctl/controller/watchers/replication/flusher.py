@@ -17,8 +17,8 @@ from raftctl.controller.watchers.data.unsynced import RelayLogWatch
 from raftctl.errors import HostError
 from raftctl.hosts.services import Unit
 from raftctl.migrations.log.edge import has_risen
+from raftctl.planner.local.circumstances import Circumstances, ProbeResult
 from raftctl.planner.local.flusher import FlusherFacts
-from raftctl.planner.local.memory import Circumstances, ProbeResult
 
 logger = logging.getLogger(__name__)
 

@@ -36,7 +36,7 @@ from raftctl.mysql.replication import relay_log
 from raftctl.mysql.replication.dump_request import ask_for_binary_log, surely_serves
 from raftctl.planner.evidence.verdict import BUSY_SECONDS
 from raftctl.planner.local.actions import RepairAccounts
-from raftctl.planner.local.memory import Circumstances, ProbeResult
+from raftctl.planner.local.circumstances import Circumstances, ProbeResult
 from raftctl.planner.view import UP_STATES
 from raftctl.reports.facts import BROKEN_RELAY_LOG, NO_BINARY_LOG, MySQLState, PathFailure
 from raftctl.reports.observation import CLIENT_ERRORS

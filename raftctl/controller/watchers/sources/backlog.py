@@ -31,7 +31,7 @@ from raftctl.errors import MySQLError
 from raftctl.member_files.state_file import StateFile
 from raftctl.mysql.replication import relay_log
 from raftctl.mysql.sources.survey import survey
-from raftctl.planner.local.memory import Circumstances, ProbeResult
+from raftctl.planner.local.circumstances import Circumstances, ProbeResult
 from raftctl.reports.facts import Kept
 from raftctl.reports.observation import MySQLObservation, SourceChannel
 from raftctl.reports.sources import SourceFacts

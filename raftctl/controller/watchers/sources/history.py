@@ -26,7 +26,7 @@ from raftctl.mysql.sources import history
 from raftctl.mysql.sources.channel import backlog
 from raftctl.mysql.sources.login import connect_to_source
 from raftctl.mysql.sources.survey import CALL_SECONDS
-from raftctl.planner.local.memory import Circumstances, ProbeResult
+from raftctl.planner.local.circumstances import Circumstances, ProbeResult
 from raftctl.planner.semi_sync.replica import READING_ERRORS
 from raftctl.planner.source_checks import last_of, why_behind
 from raftctl.reports.observation import MySQLObservation, ReceiverState

@@ -23,7 +23,7 @@ from raftctl.migrations.log import edge
 from raftctl.mysql.scheduled_events import read_events
 from raftctl.mysql.sources.login import pinned
 from raftctl.mysql.sources.survey import CALL_SECONDS, UNUSABLE, find_databases, read_variables, survey
-from raftctl.planner.local.memory import Circumstances, ProbeResult
+from raftctl.planner.local.circumstances import Circumstances, ProbeResult
 from raftctl.planner.source_checks import why_purged, why_unusable
 from raftctl.reports.scheduled_events import EventStatus
 from raftctl.reports.sources import SourceFacts

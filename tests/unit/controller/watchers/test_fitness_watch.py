@@ -18,7 +18,7 @@ from raftctl.mysql.connection.client import Endpoint
 from raftctl.mysql.observe.server_facts import bare_facts
 from raftctl.mysql.requirements.data_record import DataRecord
 from raftctl.planner.evidence.trust import Use, distrust
-from raftctl.planner.local.memory import ProbeResult
+from raftctl.planner.local.circumstances import ProbeResult
 from raftctl.reports.facts import Fitness, Shared
 from raftctl.reports.observation import ReplicationOptions
 from raftctl.secret import Secret

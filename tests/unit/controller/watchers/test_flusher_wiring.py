@@ -19,7 +19,7 @@ from raftctl.controller.watchers.health.progress import ProgressWatch
 from raftctl.controller.watchers.replication.flusher import FlusherWatch
 from raftctl.errors import MySQLError
 from raftctl.planner.local import actions as do
-from raftctl.planner.local.memory import Circumstances, ProbeResult
+from raftctl.planner.local.circumstances import Circumstances, ProbeResult
 from raftctl.planner.local.stalls import Sessions
 from raftctl.planner.primary.lease import Lease
 from tests.support.builders.planner_builders import a_replica, a_report, a_source, a_state, gtids

@@ -15,7 +15,7 @@ from raftctl.errors import MySQLError
 from raftctl.listener import listen_at, unmapped
 from raftctl.member_files.addresses import load_addresses
 from raftctl.mysql.connection.errors import AccessDenied, ConnectTimeout, ServerGone, UnknownServer
-from raftctl.planner.local.memory import ProbeResult
+from raftctl.planner.local.circumstances import ProbeResult
 from raftctl.raftnode import addresses
 from raftctl.raftnode.addresses import AddressBook, HostAddress
 from raftctl.reports.observation import Channel, ReceiverState

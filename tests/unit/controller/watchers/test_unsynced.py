@@ -17,7 +17,8 @@ from raftctl.errors import MySQLError
 from raftctl.hosts.boot import SANDBOX_BOOT, boot_id
 from raftctl.mysql.replication.relay_log import locate
 from raftctl.planner.local import actions as do
-from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
+from raftctl.planner.local.circumstances import Circumstances, ProbeResult
+from raftctl.planner.local.memory import Memory
 from tests.support.builders.planner_builders import a_replica, a_state, gtids
 from tests.support.builders.watched_mysqld import a_mysqld
 

@@ -21,7 +21,7 @@ from raftctl.errors import MySQLError
 from raftctl.member_files.clone_mark import CloneMark
 from raftctl.member_files.state_file import StateFile
 from raftctl.mysql.connection.client import Endpoint
-from raftctl.planner.local.memory import Circumstances, ProbeResult
+from raftctl.planner.local.circumstances import Circumstances, ProbeResult
 from raftctl.planner.primary.lease import Lease
 from raftctl.reports.facts import PathFailure
 from raftctl.secret import Secret

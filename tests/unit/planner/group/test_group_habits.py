@@ -22,8 +22,9 @@ from raftctl.planner.group.local import (
 )
 from raftctl.planner.group.record import Entry, Foreign, GroupRecord, annotated, bootstrapped, observed
 from raftctl.planner.local import actions as do
+from raftctl.planner.local.circumstances import Circumstances, ProbeResult
 from raftctl.planner.local.errant_repair import Findings, amend
-from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
+from raftctl.planner.local.memory import Memory
 from raftctl.planner.local.stalls import HANGING_SECONDS
 from raftctl.planner.plans import Authority, Closure, GroupContext, LocalPlan, Relief
 from raftctl.planner.refusal import Reason

@@ -14,7 +14,8 @@ from raftctl.cluster.state import ClusterState, Engine, MemberRole, Phase
 from raftctl.planner.group.leader import decide
 from raftctl.planner.group.memory import EXPELLED_SECONDS
 from raftctl.planner.local import actions as do
-from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
+from raftctl.planner.local.circumstances import Circumstances, ProbeResult
+from raftctl.planner.local.memory import Memory
 from raftctl.planner.refusal import Reason
 from raftctl.planner.requests import plan_request
 from raftctl.reports.facts import Fitness, MemberReport

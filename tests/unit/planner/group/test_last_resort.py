@@ -6,7 +6,7 @@ import pytest
 
 from raftctl.planner.group.memory import RELAPSE_SECONDS, RELIEF_SECONDS
 from raftctl.planner.local import actions as do
-from raftctl.planner.local.memory import Circumstances, ProbeResult
+from raftctl.planner.local.circumstances import Circumstances, ProbeResult
 from raftctl.planner.local.stalls import HANGING_SECONDS, STALLED_GROUP_SECONDS
 from raftctl.reports.facts import STALLED_SECONDS, MySQLState, Stall
 from tests.unit.planner.group.test_group_habits import END_SESSIONS, KILL, STATE, Controller, a_group, seen_in

@@ -10,7 +10,8 @@ import pytest
 from raftctl.cluster.commands import Admit
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.local import actions as do
-from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
+from raftctl.planner.local.circumstances import Circumstances, ProbeResult
+from raftctl.planner.local.memory import Memory
 from raftctl.planner.local.pacing import (
     FREE_TRIES,
     PAUSE_SECONDS_MAX,

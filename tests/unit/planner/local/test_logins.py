@@ -7,8 +7,9 @@ import pytest
 from raftctl.cluster.commands import BeginFailover
 from raftctl.cluster.request_bodies import FailoverRequest
 from raftctl.planner.local import actions as do
+from raftctl.planner.local.circumstances import Circumstances, ProbeResult
 from raftctl.planner.local.logins import HangingLogins, are_suspect
-from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
+from raftctl.planner.local.memory import Memory
 from raftctl.planner.local.stalls import has_stalled
 from raftctl.planner.local.vitals import ProbeWait, Signs
 from raftctl.planner.refusal import Reason

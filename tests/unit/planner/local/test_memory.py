@@ -10,7 +10,8 @@ import pytest
 from raftctl.cluster.commands import Cause
 from raftctl.cluster.state import ClusterState, Engine, Phase
 from raftctl.planner.local import actions as do
-from raftctl.planner.local.memory import ACCOUNTS_SECONDS, Circumstances, Memory, ProbeResult
+from raftctl.planner.local.circumstances import Circumstances, ProbeResult
+from raftctl.planner.local.memory import ACCOUNTS_SECONDS, Memory
 from raftctl.planner.local.pacing import RETRY_SECONDS, STEADY_SECONDS, is_step_of_change
 from raftctl.planner.local.proofs import Answer, Proofs
 from raftctl.planner.local.stalls import HANGING_SECONDS

@@ -10,7 +10,8 @@ from raftctl.cluster.apply import apply
 from raftctl.cluster.state import Engine, OutsideSource, Phase, SourceLogin, SourceTLS
 from raftctl.migrations.log import edge
 from raftctl.planner.local import actions as do
-from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
+from raftctl.planner.local.circumstances import Circumstances, ProbeResult
+from raftctl.planner.local.memory import Memory
 from raftctl.planner.local.proofs import Proofs
 from raftctl.planner.local.step import LocalStep, Turn
 from raftctl.planner.primary.lease import Lease

@@ -8,7 +8,8 @@ from msgspec.structs import replace
 from raftctl.cluster.commands import Promote, ShrinkSyncSet
 from raftctl.cluster.state import Phase
 from raftctl.planner.local import actions as do
-from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
+from raftctl.planner.local.circumstances import Circumstances, ProbeResult
+from raftctl.planner.local.memory import Memory
 from raftctl.planner.local.synced import SyncedBacklog
 from raftctl.planner.semi_sync.switchover import advance_switchover
 from raftctl.planner.semi_sync.sync_set import maintain

@@ -6,8 +6,9 @@ import pytest
 from msgspec.structs import replace
 
 from raftctl.controller.mysqld.clone_watch import CloneWatch
+from raftctl.planner.local.circumstances import Circumstances, ProbeResult
 from raftctl.planner.local.lag import FRESH_SECONDS
-from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
+from raftctl.planner.local.memory import Memory
 from raftctl.planner.local.stalls import AwaitedMembers
 from raftctl.planner.local.waiting import Job
 from raftctl.reports.facts import STARTED_OVER_SECONDS, Blocker, MemberReport, MySQLState

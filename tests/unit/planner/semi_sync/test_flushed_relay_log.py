@@ -7,7 +7,8 @@ from msgspec.structs import replace
 
 from raftctl.cluster.state import Phase
 from raftctl.planner.local import actions as do
-from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
+from raftctl.planner.local.circumstances import Circumstances, ProbeResult
+from raftctl.planner.local.memory import Memory
 from raftctl.planner.semi_sync.local import decide_local
 from tests.support.builders.planner_builders import (
     a_change,

@@ -8,7 +8,8 @@ import pytest
 from raftctl.cluster.commands import BeginFailover, Promote, Proof, ShrinkSyncSet
 from raftctl.cluster.state import Phase
 from raftctl.planner.local import actions as do
-from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
+from raftctl.planner.local.circumstances import Circumstances, ProbeResult
+from raftctl.planner.local.memory import Memory
 from raftctl.planner.prediction.fault_tolerance import predict_tolerance
 from raftctl.planner.refusal import Reason
 from raftctl.planner.semi_sync.diagnosis import cannot_apply

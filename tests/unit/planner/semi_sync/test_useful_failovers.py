@@ -9,7 +9,8 @@ from raftctl.cluster.commands import BeginFailover, Cause, CompletePromotion, Gr
 from raftctl.cluster.state import Phase
 from raftctl.planner.evidence.reports import ReportBook
 from raftctl.planner.local import actions as do
-from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
+from raftctl.planner.local.circumstances import Circumstances, ProbeResult
+from raftctl.planner.local.memory import Memory
 from raftctl.planner.local.stalls import HANGING_SECONDS
 from raftctl.planner.refusal import Reason
 from raftctl.planner.semi_sync.failover import choose, consider_failover
