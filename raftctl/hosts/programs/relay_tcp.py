@@ -1,18 +1,9 @@
 """Connect an SSH session to a TCP port, even where sshd forwards none. Arguments: host, port and timeout."""
 
-import os
 import socket
 import sys
-import threading
 
-
-def back(server: socket.socket) -> None:
-    try:
-        for data in iter(lambda: server.recv(65536), b""):
-            while data:
-                data = data[os.write(1, data) :]
-    finally:
-        os._exit(0)
+from raftctl.hosts.programs.relaying import relay
 
 
 def main() -> None:
@@ -21,10 +12,7 @@ def main() -> None:
     except OSError as error:
         sys.exit(error.strerror or "no answer in time")
     server.settimeout(None)
-    os.write(1, b"+")
-    threading.Thread(target=back, args=(server,), daemon=True).start()
-    for data in iter(lambda: os.read(0, 65536), b""):
-        server.sendall(data)
+    relay(server)
 
 
 if __name__ == "__main__":
