@@ -13,6 +13,7 @@ from raftctl.hosts.programs.mysqld_process import MysqldProcess
 
 
 def collect(path: str, files: Dict[str, str], directories: Dict[str, List[str]]) -> None:
+    """Only fetch what mysqld may read. `mysql/option_files.py` interprets it, but cannot run on Python 3.6."""
     if path in files or len(files) > 500:
         return
     try:
