@@ -19,7 +19,7 @@ PROMOTIONS = 45
 
 def promoted_often() -> tuple[ClusterState, str]:
     old = ",".join(f"{number:08x}-71ca-11e1-9e33-c80aa9429562:1-123456" for number in range(5000))
-    gtids, state = GTIDSet.parse(old) | a_promote(FAILOVER).certificate, FAILOVER
+    gtids, state = GTIDSet.parse(old) | a_promote(FAILOVER).target_gtids, FAILOVER
     for _ in range(PROMOTIONS):
         state = replace(FAILOVER, history=state.history)
         state = applied(state, replace(a_promote(state), target_gtids=gtids))
