@@ -28,7 +28,7 @@ from raftctl.hosts.held_process import MysqldKiller
 from raftctl.member_files.config import Secrets
 from raftctl.migrations.log import edge
 from raftctl.planner.local import actions as do
-from raftctl.planner.local.memory import ProbeResult
+from raftctl.planner.local.circumstances import ProbeResult
 from raftctl.planner.plans import LocalPlan
 from raftctl.raftnode.raft_node import RaftStatus
 from raftctl.reports.clocks import ClockStamp
@@ -120,7 +120,7 @@ class InstantRaft:
         asyncio.get_running_loop().call_soon(self._controller.peer_answers, peer, message)
         return True
 
-    def hand_over(self, successors):
+    def transfer_leadership(self, successors):
         self.successors = successors
 
     def retime(self, *times):

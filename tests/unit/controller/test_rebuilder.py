@@ -20,7 +20,8 @@ from raftctl.controller.coordination.calls import MemberQuestions
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
 from raftctl.controller.coordination.messages import AskMember, decode
-from raftctl.controller.mysqld.rebuilder import STALL_SECONDS, CloneWatch, Rebuilder
+from raftctl.controller.mysqld.clone_watch import STALL_SECONDS, CloneWatch
+from raftctl.controller.mysqld.rebuilder import Rebuilder
 from raftctl.errors import MySQLError
 from raftctl.member_files import clone_mark
 from raftctl.mysql.binlog.reader import BinlogError, Unreadable
@@ -28,7 +29,7 @@ from raftctl.mysql.binlog.saved import Saved
 from raftctl.mysql.replication.clone import Mismatch
 from raftctl.planner.evidence.high_water import Held
 from raftctl.planner.local import actions as do
-from raftctl.planner.local.memory import ProbeResult
+from raftctl.planner.local.circumstances import ProbeResult
 from raftctl.planner.primary.lease import Lease
 from tests.support.builders.planner_builders import a_change, a_replica, a_state, applied, gtids
 from tests.support.builders.settings import some_settings

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
-from raftctl.controller.mysqld.rebuilder import ClonedData
+from raftctl.controller.mysqld.clone_watch import ClonedData
 from raftctl.controller.mysqld.reconciler import WATCHERS
 from raftctl.controller.process.tasks import Periodic
 from raftctl.controller.watchers.base import Session, Watcher
@@ -21,7 +21,7 @@ from raftctl.errors import MySQLError
 from raftctl.member_files.clone_mark import CloneMark
 from raftctl.member_files.state_file import StateFile
 from raftctl.mysql.connection.client import Endpoint
-from raftctl.planner.local.memory import Circumstances, ProbeResult
+from raftctl.planner.local.circumstances import Circumstances, ProbeResult
 from raftctl.planner.primary.lease import Lease
 from raftctl.reports.facts import PathFailure
 from raftctl.secret import Secret
