@@ -35,6 +35,7 @@ from raftctl.mysql.connection.version import ServerVersion
 from raftctl.mysql.option_files import current_name
 from raftctl.mysql.replication import existing_setup
 from raftctl.mysql.replication.replica import leave_flusher
+from raftctl.mysql.replication.semisync import release_waiting_commits
 from raftctl.mysql.server_config import When
 from raftctl.waiting import ANSWER_SECONDS, COMMAND_SECONDS, Patience, poll
 
@@ -129,6 +130,7 @@ class _Undo:
         if self._each(lambda _: _plugins_back(primary, present), [primary]):
             self._restore_replication(present)  # the failed step may have left semi-sync off, and the receivers stopped
         self._each(ServerChange.reopen, [primary, *present])
+        self._each(_release_commits, [primary])
 
     def _restore_settings_on_return(self, absent: Sequence[ServerChange]) -> list[ServerChange]:
         """Return those that have come back. They keep raftctl's option file for their start, and so are read-only."""
@@ -180,6 +182,11 @@ def _close_again(primary: ServerChange) -> None:
     if primary.is_switched:
         with primary.connect() as conn:
             primary.close(conn, timeout=_READ_ONLY_SECONDS)
+
+
+def _release_commits(primary: ServerChange) -> None:
+    with primary.connect() as conn:
+        release_waiting_commits(conn, timeout=_CONNECT_SECONDS)
 
 
 def _plugins_back(primary: ServerChange, replicas: Sequence[ServerChange]) -> None:
@@ -300,6 +307,8 @@ def restore_settings(config_path: Path, *, is_primary: bool) -> list[str]:
         )
         if waits and earlier.primary_persisted:
             existing_setup.persist(conn, {_ENABLED: "ON"})
+        if waits:
+            release_waiting_commits(conn, timeout=_CONNECT_SECONDS)
     startup = read_startup(machine, config.mysql.socket, variables)
     options = startup.options(ServerVersion.parse(variables["version"]))
     theirs = {option.name: option.value for option in options if not is_own(option)}

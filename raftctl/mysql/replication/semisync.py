@@ -242,6 +242,15 @@ def flush_pending_acks(conn: Connection, *, timeout: float) -> None:
     conn.execute(EMPTY_TRANSACTION, timeout=timeout)
 
 
+def release_waiting_commits(conn: Connection, *, timeout: float) -> None:
+    """Call this on a primary without a controller, after its replicas have connected again. It may close `conn`.
+
+    A commit that began to wait under raftctl's timeout would otherwise wait for the application's next one."""
+    if waiting_sessions(conn):
+        with contextlib.suppress(MySQLError):  # it waits too, until a replica is back
+            flush_pending_acks(conn, timeout=timeout)
+
+
 def waiting_sessions(conn: Connection) -> int:
     """Return how many sessions wait for an acknowledgement.
 

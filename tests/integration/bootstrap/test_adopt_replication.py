@@ -11,6 +11,7 @@ import subprocess
 import pytest
 
 from raftctl.bootstrap import formation
+from raftctl.bootstrap.adoption import Adoption
 from raftctl.bootstrap.checks.finding import failures
 from raftctl.bootstrap.run import bootstrap, examine
 from raftctl.bootstrap.server_change import ServerChange
@@ -130,6 +131,39 @@ def test_it_is_adopted_without_harm(distribution, record_property):
         assert site.sql("db1", "SELECT @@max_connections") == "321"
         assert pending(site) == {"db1": [], "db2": ["admin_address"], "db3": []}
         assert bootstrap(site.cluster, dry_run=True).changed == []
+
+
+def lose_an_acknowledgement(site):
+    """The replica receives a commit and does not acknowledge it, as when its receiver is stopped between the two."""
+    on_all(stop_units, site.cluster.hosts)
+    reconnect = "STOP REPLICA IO_THREAD; SET GLOBAL rpl_semi_sync_replica_enabled = {}; START REPLICA IO_THREAD"
+    site.sql("db1", reconnect.format("OFF"))
+    waiting = "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_source_wait_sessions'"
+    wait_until(lambda: site.sql("db2", waiting).split()[1] == "1", what="a commit waits")
+    rows = "SELECT COUNT(*) FROM shop.orders"
+    wait_until(lambda: int(site.sql("db1", rows)) > int(site.sql("db2", rows)), what="the replica has it")
+    site.sql("db1", reconnect.format("ON"))
+
+
+def test_no_commit_is_left_waiting_after_a_failed_bootstrap_or_an_uninstall(distribution, monkeypatch):
+    def fail_late(adoption, require_writes=Adoption.require_writes):
+        require_writes(adoption)
+        lose_an_acknowledgement(site)
+        adoption._put_back(error := RaftctlError("writes do not resume"))
+        raise error
+
+    with site_of(distribution, nodes=2, witnesses=1) as site:
+        with monkeypatch.context() as patch:
+            patch.setattr(Adoption, "require_writes", fail_late)
+            with pytest.raises(RaftctlError, match="writes do not resume"):
+                bootstrap(site.cluster)
+        site.require_working()
+        bootstrap(site.cluster)
+        lose_an_acknowledgement(site)
+        for name in site.names:
+            restore_settings(site.sandbox.directory / name / "controller.yaml", is_primary=name == "db2")
+        site.require_working()
+        assert site.shop.connections == 1
 
 
 def test_the_old_primary_is_restarted_after_a_switchover_and_uninstalling_gives_the_values_back(distribution):
