@@ -8,8 +8,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from raftctl import __version__
+from raftctl.advice import Advice, Command
 
-OR_RECOVER = "If it is lost, run `raftctl access recover`"  # ends a hint to copy the administrator's directory
+OR_RECOVER = Advice(
+    "If it is lost, run ", Command("access recover")
+)  # ends a hint to copy the administrator's directory
 
 
 class RaftctlError(Exception):

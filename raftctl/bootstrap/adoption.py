@@ -13,6 +13,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from typing import Final
 
+from raftctl.advice import Advice, Verbatim
 from raftctl.bootstrap import formation, undo, vip_on_host
 from raftctl.bootstrap.primary import ExistingGroup, FirstPrimary
 from raftctl.bootstrap.seed import (
@@ -206,7 +207,11 @@ class Adoption:
             with server.connect() as replica, self._primary.connect() as source:
                 state, clients = existing_setup.read_state(replica), existing_setup.read_state(source).semi_sync_clients
             is_back = state.acknowledges and state.receiver == "ON"
-            return None if is_back and clients >= self._primary.before.semi_sync_clients else "see SHOW REPLICA STATUS"
+            return (
+                None
+                if is_back and clients >= self._primary.before.semi_sync_clients
+                else Advice("see ", Verbatim("SHOW REPLICA STATUS"))
+            )
 
         if (
             server.before.acknowledges

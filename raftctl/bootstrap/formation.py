@@ -11,6 +11,7 @@ from typing import Final
 import msgspec
 
 from raftctl import __version__
+from raftctl.advice import Advice, Verbatim
 from raftctl.bootstrap.primary import ExistingGroup, kept_priorities, kept_settings
 from raftctl.client.api import ApiClient
 from raftctl.client.catching_up import CatchUp
@@ -160,7 +161,11 @@ def refuse_writes(conn: Connection, name: str, *, timeout: float) -> None:
         raise RefusedError(
             f"{name} did not become read-only within {timeout:g} s: a statement was still running",
             reason="long-statement",
-            hint=f"see SHOW PROCESSLIST on {name}. When the statement has ended, run the same command again",
+            hint=Advice(
+                "see ",
+                Verbatim("SHOW PROCESSLIST"),
+                f" on {name}. When the statement has ended, run the same command again",
+            ),
         )
 
 

@@ -14,6 +14,7 @@ from typing import Final
 
 import msgspec
 
+from raftctl.advice import Advice, Verbatim
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import Member, MemberRole, Settings
 from raftctl.errors import RefusedError
@@ -151,8 +152,10 @@ def _without_installation(server: ServerFacts) -> ServerFacts:
     return msgspec.structs.replace(server, gtid_executed=GTIDSet(), gtid_purged=GTIDSet())
 
 
-_DIVERGED_HINT = (
-    "decide which data to keep, and empty the other servers (RESET BINARY LOGS AND GTIDS, or a new instance)"
+_DIVERGED_HINT = Advice(
+    "decide which data to keep, and empty the other servers (",
+    Verbatim("RESET BINARY LOGS AND GTIDS"),
+    ", or a new instance)",
 )
 
 
@@ -170,7 +173,9 @@ def _check_sources(hosts: Sequence[InventoryHost], servers: Mapping[str, ServerF
                 raise _refused(
                     PrimaryRefusal.FOREIGN_SOURCE,
                     f"{name} replicates from {channel.source_host}:{channel.source_port}, which is not a member",
-                    "add that server to the inventory, or run RESET REPLICA ALL if it is gone",
+                    Advice(
+                        "add that server to the inventory, or run ", Verbatim("RESET REPLICA ALL"), " if it is gone"
+                    ),
                 )
 
 
@@ -213,7 +218,11 @@ def _choose_complete(
     roots = [host for host in complete if servers[host.name].server_uuid in followed]
     if len(roots) > 1 and all(servers[h.name].channels and not accepts_writes(servers[h.name]) for h in complete):
         what = f"{' and '.join(host.name for host in roots)} replicate from each other, and none accepts writes"
-        raise _refused(PrimaryRefusal.NONE_WRITABLE, what, "run SET GLOBAL read_only = OFF on the primary")
+        raise _refused(
+            PrimaryRefusal.NONE_WRITABLE,
+            what,
+            Advice("run ", Verbatim("SET GLOBAL read_only = OFF"), " on the primary"),
+        )
     if any(not servers[host.name].channels for host in roots):  # its replicas may lack read_only
         complete = [host for host in complete if not servers[host.name].channels]
     writable = [host for host in complete if accepts_writes(servers[host.name])]
@@ -222,7 +231,9 @@ def _choose_complete(
         raise _refused(
             PrimaryRefusal.SEVERAL_WRITABLE,
             f"{names} have the same data and accept writes",
-            "run SET GLOBAL super_read_only = ON on all but the one that should be the primary",
+            Advice(
+                "run ", Verbatim("SET GLOBAL super_read_only = ON"), " on all but the one that should be the primary"
+            ),
         )
     if writable:
         return writable[0], "it has all transactions and accepts writes"
@@ -274,7 +285,7 @@ def _check_engines(name: str, server: ServerFacts) -> None:
             PrimaryRefusal.NOT_INNODB,
             f"{name} has tables that bootstrap cannot copy: {', '.join(server.tables.uncopyable)}. "
             "The other members would get them without their rows",
-            "ALTER TABLE ... ENGINE=InnoDB",
+            Verbatim("ALTER TABLE ... ENGINE=InnoDB"),
         )
 
 
@@ -307,14 +318,22 @@ def find_group(hosts: Sequence[InventoryHost], servers: Mapping[str, ServerFacts
     views = {view.view_id: name for name, view in inside.items()}
     if len(views) > 1:
         what = f"{' and '.join(views.values())} are in different groups"
-        raise _refused(GroupRefusal.SEVERAL_GROUPS, what, "run STOP GROUP_REPLICATION on those that do not belong here")
+        raise _refused(
+            GroupRefusal.SEVERAL_GROUPS,
+            what,
+            Advice("run ", Verbatim("STOP GROUP_REPLICATION"), " on those that do not belong here"),
+        )
     view = next(iter(inside.values()))
     names = {server.server_uuid: name for name, server in servers.items()}
     for member in view.members:
         name = names.get(member.server_uuid, "")
         if not name:
             what = f"{member.address} is in the group, but not in the inventory"
-            raise _refused(GroupRefusal.UNKNOWN_MEMBER, what, "add it, or run STOP GROUP_REPLICATION there")
+            raise _refused(
+                GroupRefusal.UNKNOWN_MEMBER,
+                what,
+                Advice("add it, or run ", Verbatim("STOP GROUP_REPLICATION"), " there"),
+            )
         if member.state is not GroupState.ONLINE:
             raise _not_online(f"{name} is {member.state} in the group")
     wrong = [host.name for host in hosts if host.name in inside and host.role is not MemberRole.DATA]
@@ -369,11 +388,19 @@ def _check_others(servers: Mapping[str, ServerFacts], inside: Mapping[str, objec
             extra -= gtids
         if extra:
             what = f"{name} is not in the group and has {extra.count()} transactions that the group lacks"
-            raise _refused(GroupRefusal.DIVERGED, what, "save them and empty that server (RESET BINARY LOGS AND GTIDS)")
+            raise _refused(
+                GroupRefusal.DIVERGED,
+                what,
+                Advice("save them and empty that server (", Verbatim("RESET BINARY LOGS AND GTIDS"), ")"),
+            )
 
 
 def _not_online(message: str) -> RefusedError:
-    return _refused(GroupRefusal.NOT_ONLINE, message, "wait until it is ONLINE, or run STOP GROUP_REPLICATION there")
+    return _refused(
+        GroupRefusal.NOT_ONLINE,
+        message,
+        Advice("wait until it is ONLINE, or run ", Verbatim("STOP GROUP_REPLICATION"), " there"),
+    )
 
 
 def _refused(reason: PrimaryRefusal | GroupRefusal, message: str, hint: str) -> RefusedError:

@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping
 from functools import partial, reduce
 from typing import Final
 
+from raftctl.advice import Advice, Verbatim
 from raftctl.bootstrap.on_host import run_on_host
 from raftctl.bootstrap.primary import accepts_writes
 from raftctl.client.mysql_login import log_in, own_endpoint
@@ -93,7 +94,7 @@ def apply_relay_log(name: str, conn: Connection, gtids: GTIDSet, progress: Calla
         deadline.note((left, work_done(conn)))
         progress(f"waiting: {name}: {left} transactions of its relay log are left")
     what = f"{name} has not applied its relay log after {deadline}"
-    raise RefusedError(what, reason="lagging", hint=f"see SHOW PROCESSLIST on {name}")
+    raise RefusedError(what, reason="lagging", hint=Advice("see ", Verbatim("SHOW PROCESSLIST"), f" on {name}"))
 
 
 def catch_up(
@@ -110,7 +111,7 @@ def catch_up(
         channel, gap = seen.channel, (target - seen.gtid_executed).count()
         if channel is None or channel.receiver is ReceiverState.OFF or not channel.applier_running:
             why = (channel and (channel.applier_error or channel.receiver_error)) or "no error is recorded"
-            hint = f"see SHOW REPLICA STATUS on {name}"
+            hint: str = Advice("see ", Verbatim("SHOW REPLICA STATUS"), f" on {name}")
             raise RefusedError(f"{name}: replication has stopped", reason="not-replicating", causes=[why], hint=hint)
         if is_close and channel.receiver is ReceiverState.ON:
             return

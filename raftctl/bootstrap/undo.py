@@ -12,6 +12,7 @@ from typing import Final
 import msgspec
 
 from raftctl import presence
+from raftctl.advice import Advice, Verbatim
 from raftctl.bootstrap.checks.startup import read_startup, replace_file
 from raftctl.bootstrap.install.mysqld_options import OWN_PART, is_own, same, without_include
 from raftctl.bootstrap.install.system import remove_runtime
@@ -199,7 +200,7 @@ def _state(server: ServerChange) -> str:
     with contextlib.suppress(RaftctlError):
         state = poll(read, timeout=_CONNECT_SECONDS)
         if isinstance(state, str):
-            return f"{name}: cannot connect to its source: see SHOW REPLICA STATUS"
+            return Advice(f"{name}: cannot connect to its source: see ", Verbatim("SHOW REPLICA STATUS"))
         words = ["read-only" if state.is_on("read_only") or state.is_on("offline_mode") else "accepts writes"]
         if state.has_source:
             words.append("replicates" if state.replicates else "replication is stopped")

@@ -8,6 +8,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from raftctl.advice import Advice, Verbatim
 from raftctl.checksum.report import CauseCode, Difference, Kind, LikelyCause, Report
 from raftctl.mysql.connection.client import Connection, Row
 from raftctl.mysql.sources.zones import Zones
@@ -64,11 +65,11 @@ def _depending_on_the_zone(columns: Sequence[Row]) -> set[str]:
 
 
 def _other_zone(table: TableName, columns: Sequence[str], zone: str) -> LikelyCause:
-    text = (
-        f"the time zone. The source computed the stored generated column {', '.join(map(shown, columns))} in the zone "
-        f"of the session that wrote each row, which need not be its default, {zone}. "
-        "If all writers use one zone, run on the primary: "
-        f"SET time_zone = '<that zone>'; ALTER TABLE {'.'.join(map(quoted, table))} FORCE, ALGORITHM = COPY"
+    text = Advice(
+        f"the time zone. The source computed the stored generated column {', '.join(map(shown, columns))} in the "
+        f"zone of the session that wrote each row, which need not be its default, {zone}. If all writers use one "
+        "zone, run on the primary: ",
+        Verbatim(f"SET time_zone = '<that zone>'; ALTER TABLE {'.'.join(map(quoted, table))} FORCE, ALGORITHM = COPY"),
     )
     return LikelyCause(CauseCode.TIME_ZONE, text, tuple(columns))
 

@@ -14,6 +14,7 @@ from typing import Any
 import typer
 import typer.core
 
+from raftctl.advice import Advice, Verbatim
 from raftctl.cli.views.advised import wrapped
 
 COMMON = "Common options"
@@ -34,7 +35,8 @@ def help_page(ctx: Any, words: Sequence[str]) -> str:
 
 def _write_text(formatter: Any, text: str, lead: str) -> None:
     """Write a paragraph. Its first line begins with `lead`, and the others with as many blanks."""
-    for line in wrapped(" ".join(text.split()), formatter.width - len(lead)) or [""]:
+    words, label, example = " ".join(text.split()).partition("Example: ")
+    for line in wrapped(Advice(words, Verbatim(label + example)), formatter.width - len(lead)) or [""]:
         formatter.write(f"{lead}{line}".rstrip() + "\n")
         lead = " " * len(lead)
 

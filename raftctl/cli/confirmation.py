@@ -9,6 +9,7 @@ from typing import Annotated
 
 import typer
 
+from raftctl.advice import Advice
 from raftctl.cli.app import Output
 from raftctl.cli.views import render
 from raftctl.cli.views.progress import shown
@@ -30,7 +31,7 @@ def show_plan(lines: Sequence[str], output: Output, **fields: object) -> None:
 def say_plan(lines: Sequence[str], output: Output) -> None:
     """Print the plan as a numbered list. With JSON or YAML output, print it on stderr."""
     for number, text in enumerate(lines, start=1):
-        render.line(f"{number}. {text}", file=sys.stdout if output is Output.TABLE else sys.stderr)
+        render.line(Advice(f"{number}. ", text), file=sys.stdout if output is Output.TABLE else sys.stderr)
 
 
 def approved(question: str, plan: Sequence[str], output: Output, *, dry_run: bool = False, yes: bool) -> bool:

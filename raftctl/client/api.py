@@ -22,6 +22,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from raftctl import presence, tls
+from raftctl.advice import Advice, Command, Verbatim
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.cluster.state import Member
 from raftctl.errors import OR_RECOVER, HostError, NoQuorumError, RaftctlError, RefusedError, UsageError, of_member
@@ -111,13 +112,17 @@ class ApiClient:
             if not presence.exists(directory / "ca.crt"):
                 raise NoCertificatesError(
                     f"no certificates of the cluster in {directory}",
-                    hint="run `raftctl bootstrap`, or copy the directory from the machine where you ran it. "
-                    + OR_RECOVER,
+                    hint=Advice(
+                        "run ",
+                        Command("bootstrap"),
+                        ", or copy the directory from the machine where you ran it. ",
+                        OR_RECOVER,
+                    ),
                 )
             if presence.exists(key) and key.stat().st_mode & 0o077:
                 raise UsageError(
                     f"{key}: other users can read this key and control the cluster",
-                    hint=f"chmod 600 {shlex.quote(str(key))}",
+                    hint=Verbatim(f"chmod 600 {shlex.quote(str(key))}"),
                 )
         except OSError as error:
             hint = "run the command as the user who ran `raftctl bootstrap`, or copy the directory"
@@ -127,7 +132,9 @@ class ApiClient:
         except UsageError as error:
             raise UsageError(
                 str(error),
-                hint=f"copy the directory again from the machine where you ran `raftctl bootstrap`. {OR_RECOVER}",
+                hint=Advice(
+                    "copy the directory again from the machine where you ran `raftctl bootstrap`. ", OR_RECOVER
+                ),
             ) from None
         return cls(context, dial=dial, ca=directory / "ca.crt")
 

@@ -15,6 +15,7 @@ from typing import Any
 import msgspec
 
 from raftctl import presence, tls
+from raftctl.advice import joined
 from raftctl.client import refusals
 from raftctl.client.api import HUNG_UP, ApiClient, CallError, in_parallel
 from raftctl.client.credential import ASK_AGAIN, CredentialError
@@ -485,7 +486,7 @@ def open_if_possible(
 def unasked_status(inventory: ClusterInventory, error: RaftctlError) -> ClusterStatus:
     """Return the status of a cluster that `error` keeps raftctl from asking."""
     unasked = build_status(members=inventory.members(), answers={}, cluster=inventory.name)
-    why = Issue(IssueCode.QUORUM_UNKNOWN, None, "; ".join(filter(None, [str(error), error.hint])))
+    why = Issue(IssueCode.QUORUM_UNKNOWN, None, joined("; ", [str(error), error.hint]))
     return msgspec.structs.replace(unasked, issues=(why,))
 
 

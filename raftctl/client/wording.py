@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from raftctl.advice import Advice, Verbatim
 from raftctl.cluster.rules.maintenance import NO_END
 from raftctl.planner.prediction.estimates import about, backlog_text
 from raftctl.reports.facts import MySQLState
@@ -41,8 +42,8 @@ def first_problem(status: ClusterStatus) -> str:
     found = problems(status)
     worst, others = found[0].causes[0], len(found) - 1
     text = "no controller was asked" if worst.code is IssueCode.QUORUM_UNKNOWN else worst.text
-    text = (f"{worst.member}: {text}" if worst.member else text) + (f" (and {others} more)" if others else "")
-    return text if status.unasked or any(row.via for row in status.members) else f"no member answers; {text}"
+    text = Advice(f"{worst.member}: " if worst.member else "", text, f" (and {others} more)" if others else "")
+    return text if status.unasked or any(row.via for row in status.members) else Advice("no member answers; ", text)
 
 
 def releases(status: ClusterStatus) -> str:
@@ -180,7 +181,7 @@ def backup_work(backup: BackupRow) -> str:
 
 
 def notices(status: ClusterStatus) -> list[str]:
-    return [f"{', '.join(one.members)}: {one.text} ({one.requirement})" for one in status.notices]
+    return [Advice(f"{', '.join(one.members)}: ", one.text, f" ({one.requirement})") for one in status.notices]
 
 
 def drain_text(row: MemberRow) -> str:
@@ -231,5 +232,10 @@ def kept_data(status: ClusterStatus) -> list[str]:
         for one in kept:
             until = f", until {one.until}" if one.until else ""
             size = f"{one.bytes / (1 << 20):.1f} MiB"
-            lines.append(f"{row.name}: {one.path} ({size}{until}) has {one.why}. To remove it there: {one.remove}")
+            lines.append(
+                Advice(
+                    f"{row.name}: {one.path} ({size}{until}) has {one.why}. To remove it there: ",
+                    Verbatim(one.remove),
+                )
+            )
     return lines

@@ -10,11 +10,12 @@ from typing import Any
 
 import msgspec
 
+from raftctl.advice import Advice
 from raftctl.cluster.gtid import GTIDSet
 
 
 def enc_hook(value: object) -> Any:
-    if isinstance(value, GTIDSet):
+    if isinstance(value, GTIDSet | Advice):
         return str(value)
     raise NotImplementedError(f"no encoding for {type(value).__name__}")
 

@@ -576,7 +576,7 @@ class Node:
         )
         memory = self.reconciler.memory if self.reconciler else None
         known = member_facts(self.state, raft, self.report(), self.leader.book, memory, clock.now())
-        return msgspec.structs.replace(
+        facts = msgspec.structs.replace(
             known,
             state=msgspec.structs.replace(known.state, settings=with_times(known.state.settings, *wanted)),
             connected=status.connected,
@@ -605,6 +605,7 @@ class Node:
             objects=self.reconciler.watcher(ServerObjectsWatch).objects if self.reconciler else None,
             mysqld_days_left=self.reconciler.watcher(CertificateWatch).days_left if self.reconciler else None,
         )
+        return facts.with_advised()
 
     def _unconnected(self) -> list[Member]:
         present = {self.name, *self.raft.status().connected}

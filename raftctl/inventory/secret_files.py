@@ -8,6 +8,7 @@ import shlex
 from collections.abc import Iterator
 from typing import Final
 
+from raftctl.advice import Verbatim
 from raftctl.errors import UsageError
 from raftctl.inventory.fields import Fields
 from raftctl.secret import Secret
@@ -42,7 +43,9 @@ def _private_bytes(path: str, what: str) -> bytes:
     try:
         with open(path, "rb", opener=lambda name, flags: os.open(name, flags | os.O_NONBLOCK)) as file:
             if os.fstat(file.fileno()).st_mode & 0o077:
-                raise UsageError(f"other users can read or change {what}", hint=f"chmod 600 {shlex.quote(path)}")
+                raise UsageError(
+                    f"other users can read or change {what}", hint=Verbatim(f"chmod 600 {shlex.quote(path)}")
+                )
             data = file.read(FILE_BYTES_MAX + 1) or b""
     except OSError as error:
         hint = "the file must be on this machine, not on the hosts"

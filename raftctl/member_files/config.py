@@ -13,6 +13,7 @@ from typing import Literal
 import msgspec
 import yaml
 
+from raftctl.advice import Verbatim
 from raftctl.cluster.codec import first_look
 from raftctl.cluster.state import DEFAULT_ENGINE, Engine, Member
 from raftctl.errors import EarlierFormatError, UsageError
@@ -140,7 +141,7 @@ def load_secrets(path: str | Path) -> Secrets:
         mode = stat.S_IMODE(path.stat().st_mode)
         if mode & 0o077:
             raise UsageError(
-                f"{path} has mode {mode:04o}, so others can read the secrets in it", hint=f"chmod 600 {path}"
+                f"{path} has mode {mode:04o}, so others can read the secrets in it", hint=Verbatim(f"chmod 600 {path}")
             )
         data = path.read_bytes()
     except OSError as error:

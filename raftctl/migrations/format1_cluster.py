@@ -21,6 +21,7 @@ from typing import Final
 import msgspec
 
 from raftctl import presence
+from raftctl.advice import Advice, Verbatim
 from raftctl.bootstrap import formation
 from raftctl.bootstrap.credentials.cluster_ca import COPY_DIRECTORY
 from raftctl.bootstrap.credentials.files import NEXT_SECRETS
@@ -184,7 +185,10 @@ class Migration:
         with self._log_in(host) as conn:
             while not fencing.set_super_read_only(conn, timeout=ANSWER_SECONDS):
                 if deadline.has_passed:
-                    raise MySQLError(f"{host.name} does not become read-only", hint="see SHOW PROCESSLIST there")
+                    raise MySQLError(
+                        f"{host.name} does not become read-only",
+                        hint=Advice("see ", Verbatim("SHOW PROCESSLIST"), " there"),
+                    )
                 fencing.end_client_sessions(conn, timeout=ANSWER_SECONDS)
         if not host.services:
             reach(host).run(["sh", "-c", _REMOVE_GUARD, "sh", UNIT_DIRECTORY, GUARD_UNIT], timeout=COMMAND_SECONDS)

@@ -8,6 +8,7 @@ import re
 from collections.abc import Collection, Iterator, Sequence
 from typing import Final, NamedTuple
 
+from raftctl.advice import Advice, Verbatim
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.version import ServerVersion
 from raftctl.mysql.option_files import Option, option
@@ -64,7 +65,7 @@ def obstacles(
         return
     if state.variables.get("innodb_fast_shutdown") == "2":
         what = f"with innodb_fast_shutdown = 2, a stop is like a crash, and {series} needs a clean one"
-        yield Obstacle("innodb_fast_shutdown", what, "run SET GLOBAL innodb_fast_shutdown = 1")
+        yield Obstacle("innodb_fast_shutdown", what, Advice("run ", Verbatim("SET GLOBAL innodb_fast_shutdown = 1")))
     removed = {option(name, None).name for since, names in REMOVED.items() if target >= since for name in names.split()}
     for one in options:
         place = f"{one.path}, line {one.line}" if one.path else "mysqld's command line"
@@ -76,12 +77,12 @@ def obstacles(
     for name in sorted(state.persisted):
         if option(name, None).name in removed:
             what = f"{name} is persisted, and {series} does not know it"
-            yield Obstacle(name, what, _fix(f"run RESET PERSIST {name}", name))
+            yield Obstacle(name, what, _fix(Advice("run ", Verbatim(f"RESET PERSIST {name}")), name))
     yield from _native_passwords(target, {one.name: one.value for one in options} | state.persisted, native)
 
 
 def _fix(removal: str, name: str) -> str:
-    return f"{removal}, and use {_INSTEAD[name]} instead" if name in _INSTEAD else removal
+    return Advice(removal, f", and use {_INSTEAD[name]} instead") if name in _INSTEAD else removal
 
 
 def _native_passwords(target: ServerVersion, values: dict[str, str], accounts: Sequence[str]) -> Iterator[Obstacle]:
@@ -94,5 +95,9 @@ def _native_passwords(target: ServerVersion, values: dict[str, str], accounts: S
         yield Obstacle("authentication_policy", what, f"remove that setting{otherwise}")
     if accounts:
         names = ", ".join(accounts[:_ACCOUNTS_SHOWN]) + (", ..." if len(accounts) > _ACCOUNTS_SHOWN else "")
-        fix = f"run ALTER USER ... IDENTIFIED WITH caching_sha2_password BY ... on the primary{otherwise}"
+        fix = Advice(
+            "run ",
+            Verbatim("ALTER USER ... IDENTIFIED WITH caching_sha2_password BY ..."),
+            f" on the primary{otherwise}",
+        )
         yield Obstacle(NATIVE, f"accounts with {NATIVE} could no longer log in: {names}", fix)

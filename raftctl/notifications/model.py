@@ -8,6 +8,7 @@ from typing import Final
 
 import msgspec
 
+from raftctl.cluster.codec import to_plain
 from raftctl.cluster.events import Severity
 from raftctl.cluster.rules.maintenance import utc
 from raftctl.status.advice import Problem
@@ -73,7 +74,7 @@ class Message(msgspec.Struct, frozen=True):
 
     def documents(self) -> list[dict[str, object]]:
         """Return each event with the situation, as `hooks.on_event` gets it."""
-        return [msgspec.to_builtins(event) | msgspec.to_builtins(self.situation) for event in self.events]
+        return [to_plain(event) | to_plain(self.situation) for event in self.events]
 
 
 def make_id(*parts: object) -> str:

@@ -12,6 +12,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final, NamedTuple
 
+from raftctl.advice import Advice, Verbatim
 from raftctl.bootstrap.checks.script import run_python
 from raftctl.client.cluster import Cluster
 from raftctl.client.mysql_login import admin_endpoint, admin_secret, log_in
@@ -209,7 +210,9 @@ class SourceCopy:
             deadline.note(done)
             stall.note(done)
             if deadline.has_passed:
-                hint = f"see SHOW PROCESSLIST on the source and on {self._host.name}, then {_AGAIN}"
+                hint = Advice(
+                    "see ", Verbatim("SHOW PROCESSLIST"), f" on the source and on {self._host.name}, then {_AGAIN}"
+                )
                 raise RaftctlError(f"the copy has not finished after {deadline}", hint=hint)
             if stall.has_passed:
                 if self._cluster.status().primary not in (None, self._host.name):

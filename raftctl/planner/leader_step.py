@@ -9,6 +9,7 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
+from raftctl.advice import Advice
 from raftctl.cluster.commands import AnyCommand, Lockout
 from raftctl.cluster.rules.maintenance import expired
 from raftctl.cluster.settings.zones import is_too_near
@@ -19,7 +20,7 @@ from raftctl.planner.members.absences import end_of_stop
 from raftctl.planner.plans import Verdict
 from raftctl.planner.primary.handover import quicker_leaders
 from raftctl.planner.primary.lease import next_leaders
-from raftctl.planner.refusal import Reason, Refusal
+from raftctl.planner.refusal import REJOIN, Reason, Refusal
 from raftctl.planner.settings.timers import next_step
 from raftctl.planner.settings.variables import take_back
 from raftctl.planner.view import ClusterView
@@ -79,4 +80,4 @@ def _has_failed(state: ClusterState, member: str) -> bool:
 
 def _rests(member: str, lockouts: int) -> Refusal:
     text = f"{member} was locked out {lockouts} times in a row, so it is admitted after a pause"
-    return Refusal(Reason.FLAPPING, f"{text}. `raftctl member rejoin {member}` admits it now", member)
+    return Refusal(Reason.FLAPPING, Advice(f"{text}. ", REJOIN.about(member), " admits it now"), member)

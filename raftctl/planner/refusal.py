@@ -8,9 +8,20 @@ import enum
 
 import msgspec
 
+from raftctl.advice import Advice, Command
 from raftctl.cluster.state import ClusterState, Pause, Phase
 
 OVERRULE = "if applications cannot use the primary, add --even-if-healthy"
+
+# `status` advises these only if the leader would accept them: see `planner/advised.py`.
+FAILOVER = Command("failover")
+FORCED_FAILOVER = Command("failover --even-if-healthy")
+SWITCHOVER = Command("switchover")
+REMOVE = Command("member remove {member}")
+REBUILD = Command("member rebuild {member}")
+DRAIN = Command("member drain {member}")
+
+REJOIN = Command("member rejoin {member}")  # in a refusal, it tells `status` that the member waits for a pause to end
 
 
 class Reason(enum.StrEnum):
@@ -98,7 +109,7 @@ def not_automatic(state: ClusterState, why: str, advice: str, member: str = "") 
     if state.paused is not None:
         return Refusal(Reason.PAUSED, f"{why}; {paused_text(state.paused)}", member)
     if not state.settings.failover_automatic:
-        return Refusal(Reason.AUTOMATIC_OFF, f"{why}; failover.automatic is false: run {advice}", member)
+        return Refusal(Reason.AUTOMATIC_OFF, Advice(f"{why}; failover.automatic is false: run ", advice), member)
     return None
 
 

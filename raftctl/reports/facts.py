@@ -6,6 +6,7 @@ import enum
 
 import msgspec
 
+from raftctl.advice import Command, Verbatim, pieces
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.source_findings import SourceFindings
 from raftctl.cluster.state import CLUSTER_VERSION, ClusterState
@@ -487,7 +488,8 @@ class MemberFacts(msgspec.Struct, frozen=True):
     `still_seconds`: how long nothing has moved on this member's mysqld. None on a witness.
     `wait`: None while it fills its role, and on a witness.
     `rehearsed`: by source, how long ago the last rehearsal began, if it passed.
-    `refused` (leader only): the commands that `status` may advise and the leader would refuse now, with the reasons."""
+    `refused` (leader only): the commands that `status` may advise and the leader would refuse now, with the reasons.
+    `commands`, `statements`: each `Command` and each `Verbatim` in this answer's texts, which travel as mere words."""
 
     node: str
     version: str  # raftctl's version
@@ -523,3 +525,23 @@ class MemberFacts(msgspec.Struct, frozen=True):
     rehearsed: dict[str, float] = {}
     objects: ServerObjects | None = None  # None unless mysqld was read just now
     side_servers: tuple[SideServer, ...] = ()
+    commands: tuple[str, ...] = ()
+    statements: tuple[str, ...] = ()
+
+    @property
+    def advised(self) -> tuple[Command | Verbatim, ...]:
+        return *map(Command, self.commands), *map(Verbatim, self.statements)
+
+    def with_advised(self) -> MemberFacts:
+        """Fill in `commands` and `statements`, before the answer leaves its controller."""
+        report, fitness = self.report, self.report.fitness
+        texts = [*self.held_back, report.note, report.mysql.error if report.mysql else ""]
+        texts += [fitness.unfit, fitness.missing_rows, *(one.text for one in fitness.violations)]
+        if self.outlook is not None:
+            texts += [*self.outlook.single_points.values(), *(zone.cause or "" for zone in self.outlook.zones)]
+        found = [piece for text in texts for piece in pieces(text)]
+        return msgspec.structs.replace(
+            self,
+            commands=tuple(sorted({one.words for one in found if isinstance(one, Command)})),
+            statements=tuple(sorted({str(one) for one in found if isinstance(one, Verbatim)})),
+        )

@@ -19,6 +19,7 @@ import subprocess
 from collections.abc import Collection, Iterable, Sequence
 from pathlib import Path
 
+from raftctl.advice import Verbatim
 from raftctl.client.waiting import on_all
 from raftctl.errors import HostError, UsageError
 
@@ -168,7 +169,7 @@ class NamespaceNetwork:
 
         The receiver drops them. The sender's own firewall would tell TCP, which then counts no retransmission."""
         if shutil.which("nft") is None:
-            raise HostError("packet loss needs the program `nft`", hint="apt-get install nftables")
+            raise HostError("packet loss needs the program `nft`", hint=Verbatim("apt-get install nftables"))
         for sender, receiver in sorted(directions):
             chain = f"{_LOSS_TABLE} from_{sender}"
             script = [f"add table {_LOSS_TABLE}", f"add chain {chain} {{ type filter hook input priority 0; }}"]
@@ -213,7 +214,9 @@ def require_namespaces() -> None:
         raise HostError("network namespaces need root", hint="run this as root, or use --network loopback")
     for program, package in (("ip", "iproute2"), ("nsenter", "util-linux")):
         if shutil.which(program) is None:
-            raise HostError(f"network namespaces need the program `{program}`", hint=f"apt-get install {package}")
+            raise HostError(
+                f"network namespaces need the program `{program}`", hint=Verbatim(f"apt-get install {package}")
+            )
 
 
 def _exists(space: str) -> bool:

@@ -5,12 +5,14 @@ The terminal, the page and the messages all show what `problems` returns."""
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Final
 
 from msgspec.structs import replace
 
+from raftctl.advice import Advice, Command, Steps, Verbatim, commands_of, filled, joined, restored
 from raftctl.cluster.state import MemberRole, Phase
+from raftctl.planner.refusal import FAILOVER, REMOVE
 from raftctl.reports.facts import MySQLState
 from raftctl.status.entry import Attention, Depth, Loss, Topic
 from raftctl.status.model import ClusterStatus, Issue, IssueCode, MemberRow, RaftRow
@@ -19,14 +21,13 @@ from raftctl.status.steps import (
     LOGS,
     accepted,
     advice,
-    commands_in,
     is_refused,
     is_unexplained_wait,
     while_starting,
 )
 from raftctl.status.waiting import no_progress, waiter
 
-FAILING_OVER: Final = "let the failover finish; `raftctl explain` says what it waits for"
+FAILING_OVER: Final = Advice("let the failover finish; ", Command("explain"), " says what it waits for")
 
 
 @dataclasses.dataclass(frozen=True)
@@ -42,7 +43,7 @@ class Problem:
 
     @property
     def advice(self) -> str:
-        return ". ".join(filter(None, (self.step, self.way_out)))
+        return joined(". ", (self.step, self.way_out))
 
     @property
     def is_told_by_cause(self) -> bool:
@@ -67,17 +68,25 @@ class Problem:
         return ", ".join(issue.member for issue in self.causes if issue.member)
 
 
-def with_next_steps(status: ClusterStatus, refused: Mapping[str, str]) -> ClusterStatus:
+def with_next_steps(
+    status: ClusterStatus, advised: Collection[Command | Verbatim], refused: Mapping[str, str]
+) -> ClusterStatus:
     """Add what only the problems show: the waits that do not advance, and the commands that must not be advised.
 
+    `advised`: the commands in the controllers' own texts, which issues quote.
     `refused`: the leader's reason for each command that it would refuse now."""
+
+    def with_commands(issues: tuple[Issue, ...]) -> tuple[Issue, ...]:
+        return tuple(replace(issue, text=restored(issue.text, advised)) for issue in issues)
+
+    status = replace(status, issues=with_commands(status.issues))
     found = _by_cause(list(status.issues), status)
     waits = (issue for problem in found for issue in problem.causes if is_unexplained_wait(issue, status))
-    named = {command for problem in found for command in commands_in(problem.advice)}
+    named = {command.words for problem in found for command in commands_of(problem.advice)}
     return replace(
         status,
-        issues=status.issues + no_progress(waits, status),
-        refused={command: why for command, why in refused.items() if command in named},
+        issues=status.issues + with_commands(no_progress(waits, status)),
+        refused={words: why for words, why in refused.items() if words in named},
     )
 
 
@@ -227,12 +236,14 @@ def _lost_members(issues: list[Issue], status: ClusterStatus) -> Problem | None:
         name = str(issue.member)
         own = issue.form and advice(issue, status)
         steps.setdefault(own or while_starting(lost[name]) or issue.code.entry.revive, []).append(name)
-    revive = "; ".join(f"on {' and '.join(names)}, {step}" for step, names in steps.items())
+    revive = joined("; ", (Advice(f"on {' and '.join(names)}, ", step) for step, names in steps.items()))
     if _fails_over_unaided(losses, status):
-        return Problem(causes, tuple(filter(follows, issues)), f"{FAILING_OVER}. Then, {revive}")
+        return Problem(causes, tuple(filter(follows, issues)), Advice(FAILING_OVER, ". Then, ", revive))
     silent = [zone.name for zone in status.zones if all(m in lost and not lost[m].via for m in zone.members)]
     if silent and any(row.via for row in status.members):
-        revive = f"nothing answers in zone {' and '.join(silent)}, so check the power and network there. Then, {revive}"
+        revive = Advice(
+            f"nothing answers in zone {' and '.join(silent)}, so check the power and network there. Then, ", revive
+        )
     return Problem(causes, tuple(filter(follows, issues)), revive, accepted(_way_out(lost, losses, status), status))
 
 
@@ -307,49 +318,53 @@ def _has_own_fault(row: MemberRow, losses: set[Loss]) -> bool:
 
 def _way_out(lost: dict[str, MemberRow], losses: set[Loss], status: ClusterStatus) -> str:
     """Name the one command that helps if the members do not come back."""
-    logs = f"If that does not help, {LOGS.format(member=' '.join(lost))}"
+    see_logs = filled(LOGS, member=" ".join(lost))
+    logs = Advice("If that does not help, ", see_logs)
     codes = {issue.code for issue in status.issues}
     if not (answering := [row for row in status.members if row.raft.state]):
-        return "The fault may also be on this machine: run `raftctl doctor`"
+        return Advice("The fault may also be on this machine: run ", Command("doctor"))
     if Loss.QUORUM in losses:
         return _way_out_without_quorum(answering)
     if Loss.PRIMARY in losses:
         return _way_out_without_primary(losses, codes, status) or logs
     if Loss.REQUIRED_REPLICAS in losses and IssueCode.ACKS_SHORT in codes:
-        return (
-            "To write with fewer copies until then, and lose those writes if the primary is lost, run "
-            "`raftctl config set durability_policy=available`"
+        return Advice(
+            "To write with fewer copies until then, and lose those writes if the primary is lost, run ",
+            Command("config set durability_policy=available"),
         )
     if row := next((row for row in lost.values() if row.raft.state is None), None):
-        remove = f"If {row.name} or its Raft log is lost for good, run `raftctl member remove {row.name}`"
+        remove = Advice(f"If {row.name} or its Raft log is lost for good, run ", REMOVE.about(row.name))
         has_logs = any(one.via for one in lost.values())  # something on that host answers
-        return f"{logs}. {remove}" if has_logs else remove
+        return Steps(logs, remove) if has_logs else remove
     if any(map(while_starting, lost.values())):
-        return f"For its progress, {LOGS.format(member=' '.join(lost))}"
+        return Advice("For its progress, ", see_logs)
     return logs
 
 
 def _way_out_without_quorum(answering: list[MemberRow]) -> str:
     if not any(row.should_vote for row in answering):
-        return (
-            "Only members without a vote answer, and the others may work on without them. If the others are lost for "
-            f"good, see `raftctl force-members {' '.join(row.name for row in answering)} --dry-run`"
+        return Advice(
+            "Only members without a vote answer, and the others may work on without them. If the others are lost "
+            "for good, see ",
+            Command(f"force-members {' '.join(row.name for row in answering)} --dry-run"),
         )
-    return (
-        "If they are only cut off, they may have a primary. If the majority is lost for good, see "
-        "`raftctl force-members --help`; it can lose writes"
+    return Advice(
+        "If they are only cut off, they may have a primary. If the majority is lost for good, see ",
+        Command("force-members --help"),
+        "; it can lose writes",
     )
 
 
 def _way_out_without_primary(losses: set[Loss], codes: set[IssueCode], status: ClusterStatus) -> str:
     """Return "" if a change of primary has begun, and no command would speed it up."""
     if Loss.SPARE_REPLICAS in losses or IssueCode.DURABILITY_LOWERED in codes:
-        return (
-            "If no failover follows and the primary is lost for good, see `raftctl force-members --help`; it can lose "
-            "writes"
+        return Advice(
+            "If no failover follows and the primary is lost for good, see ",
+            Command("force-members --help"),
+            "; it can lose writes",
         )
     if not status.primary:
         return ""
     if status.pause or status.failover_automatic is False:
-        return "No failover follows by itself: to promote a replica now, run `raftctl failover`"
-    return "If no failover follows within a minute, run `raftctl failover`"
+        return Advice("No failover follows by itself: to promote a replica now, run ", FAILOVER)
+    return Advice("If no failover follows within a minute, run ", FAILOVER)

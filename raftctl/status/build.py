@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping
 
 import msgspec
 
+from raftctl.advice import restored
 from raftctl.cluster.rules.maintenance import NO_END, utc
 from raftctl.cluster.settings.timers import asked_for
 from raftctl.cluster.settings.zones import by_zone
@@ -19,7 +20,6 @@ from raftctl.reports.group_view import GroupState, GroupView
 from raftctl.reports.observation import MySQLObservation, ReceiverState, outsiders
 from raftctl.status.advice import with_next_steps
 from raftctl.status.backups import judge_backups
-from raftctl.status.catalogue import without_commands
 from raftctl.status.clocks import clock_issues
 from raftctl.status.comparisons import comparison_row, difference_issues
 from raftctl.status.evidence import Answer, DirectAnswer, Evidence, gather_evidence
@@ -123,7 +123,8 @@ def build_status(
         settings=asked_for(state) if state else None,
     )
     leader = evidence.facts.get(evidence.leader or "")
-    return with_next_steps(status, leader.refused if leader else {})
+    advised = {one for facts in evidence.facts.values() for one in facts.advised}
+    return with_next_steps(status, advised, leader.refused if leader else {})
 
 
 def judge(issues: tuple[Issue, ...], rows: tuple[MemberRow, ...]) -> Health:
@@ -225,7 +226,7 @@ def _mysql_row(evidence: Evidence, name: str, member: Member) -> MySQLRow:
         saved=mysql.saved,
         starting=mysql.starting,
         backlog_seconds=mysql.backlog_seconds,
-        long_statement=without_commands(str(mysql.long_statement)) if mysql.long_statement else None,
+        long_statement=str(mysql.long_statement) if mysql.long_statement else None,
     )
     seen = mysql.observation
     if seen is None:
@@ -426,7 +427,7 @@ def _notices(facts: Mapping[str, MemberFacts]) -> tuple[Notice, ...]:
     members: dict[tuple[str, str], list[str]] = {}
     for name, one in sorted(facts.items()):
         for violated in one.report.fitness.violations:
-            members.setdefault((violated.name, violated.text), []).append(name)
+            members.setdefault((violated.name, restored(violated.text, one.advised)), []).append(name)
     return tuple(Notice(row, tuple(names), text) for (row, text), names in members.items())
 
 

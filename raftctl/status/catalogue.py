@@ -7,19 +7,24 @@ read the codes: never change one."""
 from __future__ import annotations
 
 import enum
-from collections.abc import Sequence
 from typing import Final
 
+from raftctl.advice import Advice, Command, Steps, Verbatim
 from raftctl.cluster.events import Event, Severity
+from raftctl.planner.refusal import DRAIN, FAILOVER, FORCED_FAILOVER, REBUILD, REJOIN, REMOVE, SWITCHOVER
 from raftctl.reports.clocks import CLOCK_FIX, CLOCKS_APART_SECONDS
 from raftctl.reports.facts import STUCK_SECONDS
 from raftctl.status.entry import Attention, Case, Depth, Entry, Form, Loss, Topic, Urgency, WaitsFor
 
 LOG_HOURS_MIN: Final = 12  # a witness's log should outlast a night
 LOG_SHARE_MAX: Final = 0.75
-_MAKE_ROOM: Final = (
+_LOGS: Final = Command("logs {member}")
+_BOOTSTRAP: Final = Command("bootstrap")
+_DOCTOR: Final = Command("doctor")
+_MAKE_ROOM: Final = Advice(
     "bring a replica back, free some space on {member}, or raise witness.max_log. To go on with fewer copies, and "
-    "lose the new writes if the primary's disk is lost, run `raftctl config set durability_policy=available`"
+    "lose the new writes if the primary's disk is lost, run ",
+    Command("config set durability_policy=available"),
 )
 
 
@@ -47,8 +52,10 @@ class IssueCode(enum.StrEnum):
         "accepting writes after a few seconds, unless enough replicas still receive from it",
         severity=Severity.CRITICAL,
         topics=(Topic.QUORUM,),
-        advice="start the missing hosts or their controllers. If they are permanently lost, see `raftctl "
-        "force-members --help`",
+        advice=Advice(
+            "start the missing hosts or their controllers. If they are permanently lost, see ",
+            Command("force-members --help"),
+        ),
         manual="If they run, repair the network between them",
         follows=(Loss.QUORUM,),
         begun="quorum lost",
@@ -72,7 +79,7 @@ class IssueCode(enum.StrEnum):
         severity=Severity.CRITICAL,
         topics=(Topic.PRIMARY,),
         stops_writes=True,
-        advice="wait: raftctl repairs or replaces it. If it does not, see `raftctl explain`",
+        advice=Advice("wait: raftctl repairs or replaces it. If it does not, see ", Command("explain")),
         waits_for=WaitsFor.LEADER,
         follows=(Loss.ITSELF, Loss.QUORUM, Loss.REQUIRED_REPLICAS),
         begun="the primary {member} is not writable",
@@ -85,8 +92,11 @@ class IssueCode(enum.StrEnum):
         "over",
         severity=Severity.CRITICAL,
         topics=(Topic.PRIMARY,),
-        advice="check its host. If automatic failover is off, run `raftctl failover`. If the host is permanently "
-        "lost, see `raftctl force-members --help`",
+        advice=Steps(
+            "check its host",
+            Advice("If automatic failover is off, run ", FAILOVER),
+            Advice("If the host is permanently lost, see ", Command("force-members --help")),
+        ),
         follows=(Loss.ITSELF,),
         begun="the primary {member} is unreachable",
         ended="the primary is reachable again",
@@ -99,9 +109,14 @@ class IssueCode(enum.StrEnum):
         severity=Severity.CRITICAL,
         topics=(Topic.REPLICATION,),
         stops_writes=True,
-        advice="start the missing replicas, and check the disks of the others. If they run but cannot connect to "
-        "{member}, run `raftctl failover`. To write without them, at the risk of losing those writes, run "
-        "`raftctl config set durability_policy=available`",
+        advice=Steps(
+            "start the missing replicas, and check the disks of the others",
+            Advice("If they run but cannot connect to {member}, run ", FAILOVER),
+            Advice(
+                "To write without them, at the risk of losing those writes, run ",
+                Command("config set durability_policy=available"),
+            ),
+        ),
         manual="A firewall may block the primary's MySQL port",
         follows=(Loss.REQUIRED_REPLICAS, Loss.STAND_IN),
         begun="writes wait for replicas",
@@ -116,8 +131,12 @@ class IssueCode(enum.StrEnum):
         severity=Severity.CRITICAL,
         topics=(Topic.PRIMARY,),
         stops_writes=True,
-        advice="look at SHOW PROCESSLIST on {member} (through its admin_port if logins hang), and end what holds the "
-        "writes up. Unless that is a lock or a setting, automatic failover begins within a minute",
+        advice=Advice(
+            "look at ",
+            Verbatim("SHOW PROCESSLIST"),
+            " on {member} (through its admin_port if logins hang), and end what holds the writes up. Unless that is a "
+            "lock or a setting, automatic failover begins within a minute",
+        ),
         begun="no write finishes on the primary {member}",
         ended="writes finish again",
         depth=Depth.WRITES,
@@ -125,7 +144,9 @@ class IssueCode(enum.StrEnum):
         cases={
             Case.AWAITS_MEMBERS: Form(
                 "a group's commits wait for a member",
-                "look at SHOW PROCESSLIST on {detail}, and end what holds up the applier there",
+                Advice(
+                    "look at ", Verbatim("SHOW PROCESSLIST"), " on {detail}, and end what holds up the applier there"
+                ),
                 costs=(Loss.GROUP_COMMITS,),
             ),
             Case.BLOCKED: Form(
@@ -142,8 +163,10 @@ class IssueCode(enum.StrEnum):
         severity=Severity.CRITICAL,
         topics=(Topic.PRIMARY,),
         hinders_writes=True,
-        advice="if a large commit runs on {member}, let it finish: a GRANT that waits for it blocks all logins. If "
-        "you cannot wait, `raftctl failover --even-if-healthy` ends its sessions and promotes a replica",
+        advice=Steps(
+            "if a large commit runs on {member}, let it finish: a GRANT that waits for it blocks all logins",
+            Advice("If you cannot wait, ", FORCED_FAILOVER, " ends its sessions and promotes a replica"),
+        ),
         begun="the primary {member} is too busy to answer",
         ended="the primary answers again",
         depth=Depth.WRITES,
@@ -155,7 +178,7 @@ class IssueCode(enum.StrEnum):
         "is `switchover`. No member is clearly better, or the last such switchover has failed or has not helped",
         severity=Severity.CRITICAL,
         topics=(Topic.PRIMARY,),
-        advice="repair that part of {member}. To move the primary anyway, run `raftctl switchover`",
+        advice=Steps("repair that part of {member}", Advice("To move the primary anyway, run ", SWITCHOVER)),
         begun="the primary {member} is slow, and cannot hand over",
         ended="the primary is no longer slow",
     )
@@ -172,7 +195,7 @@ class IssueCode(enum.StrEnum):
         meaning="MySQL acknowledges writes before a replica has them",
         severity=Severity.CRITICAL,
         topics=(Topic.REPLICATION,),
-        advice="wait: its controller turns it on again. If it does not, see `raftctl logs {member}`",
+        advice=Advice("wait: its controller turns it on again. If it does not, see ", _LOGS),
         waits_for=WaitsFor.MYSQLD,
     )
     VIP_MISSING = Entry(
@@ -180,7 +203,10 @@ class IssueCode(enum.StrEnum):
         meaning="the primary accepts writes, but applications cannot reach it at the VIP",
         severity=Severity.CRITICAL,
         topics=(Topic.PRIMARY,),
-        advice="`raftctl doctor` names the fix. If the VIP would work on another member, run `raftctl switchover`",
+        advice=Steps(
+            Advice(_DOCTOR, " names the fix"),
+            Advice("If the VIP would work on another member, run ", SWITCHOVER),
+        ),
     )
     NOT_PUBLISHED = Entry(
         "not-published",
@@ -189,15 +215,20 @@ class IssueCode(enum.StrEnum):
         severity=Severity.CRITICAL,
         topics=(Topic.PRIMARY,),
         is_advisory=True,
-        advice="raftctl keeps trying. If this lasts, remove the cause in the line: `raftctl doctor` tries the key and "
-        "the token from each host",
+        advice=Advice(
+            "raftctl keeps trying. If this lasts, remove the cause in the line: ",
+            _DOCTOR,
+            " tries the key and the token from each host",
+        ),
         cases={
             Case.NAME_TAKEN: Form(
                 "the record belongs to another cluster",
-                "if this cluster is to have the name, stop the other one from publishing it, and run "
-                "`raftctl bootstrap --take-over-name`",
+                Advice(
+                    "if this cluster is to have the name, stop the other one from publishing it, and run ",
+                    Command("bootstrap --take-over-name"),
+                ),
             ),
-            Case.NOT_SET_UP: Form("only other members have the settings", "run `raftctl bootstrap`"),
+            Case.NOT_SET_UP: Form("only other members have the settings", Advice("run ", _BOOTSTRAP)),
         },
         begun="applications may not find the primary {member}",
         ended="the primary is published",
@@ -207,8 +238,11 @@ class IssueCode(enum.StrEnum):
         meaning="two mysqlds accept writes. With semi-sync, at most one of them can acknowledge",
         severity=Severity.CRITICAL,
         topics=(Topic.PRIMARY,),
-        advice="wait some seconds: only one can commit, and the other becomes read-only. If it does not, run SET "
-        "GLOBAL super_read_only = ON there",
+        advice=Advice(
+            "wait some seconds: only one can commit, and the other becomes read-only. If it does not, run ",
+            Verbatim("SET GLOBAL super_read_only = ON"),
+            " there",
+        ),
         waits_for=WaitsFor.MYSQLD,
         begun="several members are writable",
         # Prometheus may reach both sides of a network partition. A MySQL group may have several primaries.
@@ -235,9 +269,14 @@ class IssueCode(enum.StrEnum):
         meaning='this machine does not get an answer from the controller. If the line ends with "Another controller '
         'still reports contact with NAME", only the connection from this machine is broken',
         topics=(Topic.CONTROLLERS,),
-        advice="if the controller does not answer at all, check that its host is up and raftctl-controller.service "
-        "runs there; see `raftctl logs {member}`. If the host or its Raft log is lost for good, run `raftctl member "
-        "remove {member}`",
+        advice=Steps(
+            Advice(
+                "if the controller does not answer at all, check that its host is up and raftctl-controller.service "
+                "runs there; see ",
+                _LOGS,
+            ),
+            Advice("If the host or its Raft log is lost for good, run ", REMOVE),
+        ),
         manual="If an interrupted `force-members` has stopped the controller, run that command again",
         revive="check that the host is up and raftctl-controller.service runs",
         urgency=Urgency.URGENT,
@@ -275,7 +314,7 @@ class IssueCode(enum.StrEnum):
         "mysqld-down",
         meaning="mysqld is not running",
         topics=(Topic.REPLICATION,),
-        advice="if it does not start again by itself, see `raftctl logs {member}`",
+        advice=Advice("if it does not start again by itself, see ", _LOGS),
         manual="If a replica's data are damaged, move the data directory aside, start mysqld on a new one, and run "
         "`raftctl bootstrap`: the member is then rebuilt",
         revive="start mysqld, unless it starts again by itself",
@@ -297,15 +336,17 @@ class IssueCode(enum.StrEnum):
         "mysqld-unknown",
         meaning="the controller has not looked at mysqld yet, or cannot log in",
         topics=(Topic.REPLICATION,),
-        advice="wait some seconds. If the problem remains, see `raftctl logs {member}`",
+        advice=Advice("wait some seconds. If the problem remains, see ", _LOGS),
         waits_for=WaitsFor.MYSQLD,
         follows=(Loss.ITS_CONTROLLER,),
         on_the_way_back=True,
         cases={
             Case.LOGIN_REFUSED: Form(
                 "mysqld refuses the controller",
-                "remove the cause of the error. If raftctl's account is missing, as on a new data directory, run "
-                "`raftctl bootstrap`",
+                Advice(
+                    "remove the cause of the error. If raftctl's account is missing, as on a new data directory, run ",
+                    _BOOTSTRAP,
+                ),
                 depth=Depth.LOGIN,
             )
         },
@@ -351,8 +392,10 @@ class IssueCode(enum.StrEnum):
         f"{STUCK_SECONDS:g} s, or that work has started over within the last minute. The line has the last error. "
         "`check` reports it in the topics of the problem that does not end",
         is_advisory=True,  # an operation goes by that problem
-        advice="this does not end by waiting: remove the cause of the error, or look for it with `raftctl logs "
-        "{detail}`",
+        advice=Advice(
+            "this does not end by waiting: remove the cause of the error, or look for it with ",
+            Command("logs {detail}"),
+        ),
         urgency=Urgency.URGENT,
         alert_after="10s",
     )
@@ -360,7 +403,7 @@ class IssueCode(enum.StrEnum):
         "replica-not-replicating",
         meaning="replication is not connected, has another source, or has stopped with an error",
         topics=(Topic.REPLICATION,),
-        advice="remove the cause of the error: raftctl keeps trying. See `raftctl logs {member}`",
+        advice=Advice("remove the cause of the error: raftctl keeps trying. See ", _LOGS),
         follows=(
             Loss.GROUP_COMMITS,
             Loss.PRIMARY,
@@ -370,12 +413,11 @@ class IssueCode(enum.StrEnum):
         cases={
             Case.ROWS_DIFFER: Form(
                 "its rows or tables differ from the primary's",
-                "its data differ from the primary's, so run `raftctl member rebuild {member}`",
+                Advice("its data differ from the primary's, so run ", REBUILD),
             ),
             Case.APPLIER_FAILS: Form(
                 "its applier has another error",
-                "remove the cause of the error: raftctl keeps trying. If you cannot, run `raftctl member rebuild "
-                "{member}`",
+                Steps("remove the cause of the error: raftctl keeps trying", Advice("If you cannot, run ", REBUILD)),
             ),
             Case.STATEMENT_FAILS: Form(
                 "it fails on a statement, and runs another series of MySQL than the primary",
@@ -413,12 +455,15 @@ class IssueCode(enum.StrEnum):
         cases={
             Case.NOT_RECEIVED: Form(
                 "the writes have not arrived",
-                "unless the lag falls by itself, check the link from the primary to {member}. If that is well, see "
-                "`raftctl logs {member}`",
+                Advice(
+                    "unless the lag falls by itself, check the link from the primary to {member}. If that is well, "
+                    "see ",
+                    _LOGS,
+                ),
             ),
             Case.GAP: Form(
                 "it has later writes, and has never received these",
-                "replication does not fill this gap, so run `raftctl member rebuild {member}`",
+                Advice("replication does not fill this gap, so run ", REBUILD),
             ),
             Case.BLOCKED: Form(
                 "a client's lock holds up its applier", "unless that client ends soon, end its session: {detail}"
@@ -441,7 +486,7 @@ class IssueCode(enum.StrEnum):
         "not-acknowledging",
         meaning="the replica should acknowledge, but does not",
         topics=(Topic.REPLICATION,),
-        advice="wait: its controller corrects this. If it does not, see `raftctl logs {member}`",
+        advice=Advice("wait: its controller corrects this. If it does not, see ", _LOGS),
         waits_for=WaitsFor.MYSQLD,
         on_the_way_back=True,
     )
@@ -450,7 +495,7 @@ class IssueCode(enum.StrEnum):
         meaning="somebody wrote to this replica directly, and raftctl cannot prove that the transactions changed "
         "nothing",
         topics=(Topic.REPLICATION,),
-        advice="save any data that you need, then run `raftctl member rebuild {member}`",
+        advice=Advice("save any data that you need, then run ", REBUILD),
         manual="`mysqlbinlog` on that host shows the transactions",
         blocks_return=True,
         urgency=Urgency.URGENT,
@@ -504,24 +549,33 @@ class IssueCode(enum.StrEnum):
         "failover promotes it last. Unless all replicas have old differences, it gets no reads and makes no backups",
         topics=(Topic.REPLICATION,),
         is_advisory=True,
-        advice="run `raftctl checksum` to see the rows. If the primary is right, run `raftctl member rebuild "
-        "{member}`. If {member} is right, first switch over to it",
+        advice=Steps(
+            Advice("run ", Command("checksum"), " to see the rows"),
+            Advice("If the primary is right, run ", REBUILD),
+            "If {member} is right, first switch over to it",
+        ),
         manual="Name tables that may differ in `checksum.ignore`",
         cases={
             Case.REBUILDS: Form(
                 "it is certain that the replica is wrong",
-                "raftctl rebuilds it as soon as the cluster can do without it, and keeps a copy of its data. If that "
-                "does not begin, run `raftctl member rebuild {member}` at a quiet time",
+                Steps(
+                    "raftctl rebuilds it as soon as the cluster can do without it, and keeps a copy of its data",
+                    Advice("If that does not begin, run ", REBUILD, " at a quiet time"),
+                ),
             ),
             Case.LEFT_TO_YOU: Form(
                 "that is certain, but a pause, a drain, a cancelled rebuild or its own filter holds raftctl back",
-                "run `raftctl checksum` to see the rows. Save any that you need, then run `raftctl member "
-                "rebuild {member}`",
+                Steps(
+                    Advice("run ", Command("checksum"), " to see the rows"),
+                    Advice("Save any that you need, then run ", REBUILD),
+                ),
             ),
             Case.DEFINED: Form(
                 "only a definition differs",
-                "make the same change on all members, or name the table in checksum.ignore. Then run `raftctl "
-                "checksum`",
+                Advice(
+                    "make the same change on all members, or name the table in checksum.ignore. Then run ",
+                    Command("checksum"),
+                ),
             ),
         },
         urgency=Urgency.URGENT,
@@ -541,7 +595,7 @@ class IssueCode(enum.StrEnum):
         "not-a-member",
         meaning="in the inventory, but not in the cluster",
         topics=(Topic.CONTROLLERS,),
-        advice="run `raftctl member add {member}` when its host is up, or remove it from the inventory",
+        advice=Advice("run ", Command("member add {member}"), " when its host is up, or remove it from the inventory"),
         attention=Attention.LATER,
     )
     NOT_A_VOTER = Entry(
@@ -559,7 +613,7 @@ class IssueCode(enum.StrEnum):
         "leaving",
         meaning="the member is being removed",
         severity=Severity.INFO,
-        advice="wait, or run `raftctl member rejoin {member}` to keep it",
+        advice=Advice("wait, or run ", REJOIN, " to keep it"),
         waits_for=WaitsFor.LEADER,
         alert_after="5m",
     )
@@ -569,7 +623,7 @@ class IssueCode(enum.StrEnum):
         "action-failing",
         meaning="the primary accepts writes, but its controller repeats an action in vain",
         topics=(Topic.PRIMARY,),
-        advice="remove the cause of the error; see `raftctl logs {member}`",
+        advice=Advice("remove the cause of the error; see ", _LOGS),
         follows=(
             Loss.GROUP_COMMITS,
             Loss.ITS_MYSQLD,
@@ -579,7 +633,7 @@ class IssueCode(enum.StrEnum):
         "single-point-of-failure",
         meaning="the loss of this member would stop writes, although your configuration should survive it",
         topics=(Topic.REPLICATION,),
-        advice="repair the members that this line names. `raftctl explain {member}` shows the steps",
+        advice=Advice("repair the members that this line names. ", Command("explain {member}"), " shows the steps"),
         follows=(Loss.REDUNDANCY,),
         alert_after="5m",
         attention=Attention.NEXT_FAULT,
@@ -625,11 +679,11 @@ class IssueCode(enum.StrEnum):
         meaning="a `mysqld.NAME` setting is not in force on this member: somebody has changed the variable there, or "
         "its mysqld refuses the value or does not start with it",
         is_advisory=True,
-        advice="see `raftctl config show`, and set the variable again, to the same value or another",
+        advice=Advice("see ", Command("config show"), ", and set the variable again, to the same value or another"),
         cases={
             Case.SETTING_KNOWN: Form(
                 "the stored value is to stay",
-                "run `raftctl config set {detail}`. If mysqld refuses that value, choose another",
+                Advice("run ", Command("config set {detail}"), ". If mysqld refuses that value, choose another"),
             )
         },
         alert_after="5m",
@@ -685,15 +739,17 @@ class IssueCode(enum.StrEnum):
         "was last read, but would not follow a change of primary",
         topics=(Topic.PRIMARY,),
         is_advisory=True,
-        advice="repair this before the primary changes: `raftctl doctor` tries the key and the token from each host",
-        cases={Case.NOT_SET_UP: Form("this replica lacks the settings", "run `raftctl bootstrap`")},
+        advice=Advice(
+            "repair this before the primary changes: ", _DOCTOR, " tries the key and the token from each host"
+        ),
+        cases={Case.NOT_SET_UP: Form("this replica lacks the settings", Advice("run ", _BOOTSTRAP))},
         attention=Attention.NEXT_FAULT,
     )
     VIP_NOT_READY = Entry(
         "vip-not-ready",
         meaning="the VIP would not work on this member. It can still become the primary",
         topics=(Topic.PRIMARY,),
-        advice="repair this before {member} becomes the primary: `raftctl doctor` names the fix",
+        advice=Advice("repair this before {member} becomes the primary: ", _DOCTOR, " names the fix"),
     )
     DURABILITY_LOWERED = Entry(
         "durability-lowered",
@@ -726,7 +782,7 @@ class IssueCode(enum.StrEnum):
         "witness-log-failing",
         meaning="the witness's log is damaged, or cannot be written, sent or fetched",
         topics=(Topic.REPLICATION,),
-        advice="remove the cause: raftctl keeps trying. See `raftctl logs {member}`",
+        advice=Advice("remove the cause: raftctl keeps trying. See ", _LOGS),
         cases={Case.REFILLS: Form("the primary fills a damaged log again", "check the disk of {member}")},
         urgency=Urgency.URGENT,
         begun="the witness's log fails on {member}",
@@ -757,7 +813,11 @@ class IssueCode(enum.StrEnum):
         "zone-cannot-be-lost",
         meaning="`durability` is `zone`, but the loss of a zone would stop writes, or lose some",
         topics=(Topic.REPLICATION,),
-        advice="repair the members that this line names. If all are well, `raftctl doctor` says what the layout lacks",
+        advice=Advice(
+            "repair the members that this line names. If all are well, ",
+            _DOCTOR,
+            " says what the layout lacks",
+        ),
         follows=(Loss.REDUNDANCY, Loss.VOTER),
         begun="a zone cannot be lost",
         alert_after="5m",
@@ -789,7 +849,7 @@ class IssueCode(enum.StrEnum):
     PAUSED = Entry(
         "paused",
         meaning="`raftctl pause` has suspended automatic failover",
-        advice="run `raftctl resume` when the work is done",
+        advice=Advice("run ", Command("resume"), " when the work is done"),
         urgency=Urgency.URGENT,
         begun="automatic failover is paused",
         ended="automatic failover is resumed",
@@ -799,7 +859,7 @@ class IssueCode(enum.StrEnum):
         "change-under-way",
         meaning="a change of primary has begun, and is not finished",
         topics=(Topic.PRIMARY,),
-        advice="wait some seconds; `raftctl history --steps` shows how far it is",
+        advice=Advice("wait some seconds; ", Command("history --steps"), " shows how far it is"),
         waits_for=WaitsFor.LEADER,
         follows=(Loss.ITSELF, Loss.QUORUM, Loss.REQUIRED_REPLICAS),
         told_by=Event.COMPLETE_PROMOTION,
@@ -832,8 +892,10 @@ class IssueCode(enum.StrEnum):
         "that. It is promoted last. A primary hands over if `failover.when_slow` is `switchover`",
         topics=(Topic.REPLICATION,),
         is_advisory=True,
-        advice="check that disk or link, and what else uses it. To take the work off {member}, run `raftctl "
-        "switchover` if it is the primary, else `raftctl member drain {member}`",
+        advice=Steps(
+            "check that disk or link, and what else uses it",
+            Advice("To take the work off {member}, run ", SWITCHOVER, " if it is the primary, else ", DRAIN),
+        ),
         urgency=Urgency.URGENT,
         begun="{member} is slow",
         ended="{member} is no longer slow",
@@ -883,7 +945,8 @@ class IssueCode(enum.StrEnum):
         manual="If you use no Router, `DROP DATABASE mysql_innodb_cluster_metadata` on the primary ends the warning",
         cases={
             Case.LACKS_PRIVILEGE: Form(
-                "raftctl's account may not use the schema", "run `raftctl bootstrap`, which grants the privileges"
+                "raftctl's account may not use the schema",
+                Advice("run ", _BOOTSTRAP, ", which grants the privileges"),
             ),
             Case.UNSUPPORTED: Form(
                 "they are a ReplicaSet's or a ClusterSet's, or not of version 2.x",
@@ -892,10 +955,16 @@ class IssueCode(enum.StrEnum):
             ),
             Case.GROUP_RENAMED: Form(
                 "they have another name for the group",
-                "choose a quiet time, because each Router stops routing until it is set up again. On the primary, run "
-                "this SQL as root: `UPDATE mysql_innodb_cluster_metadata.clusters SET attributes = "
-                "JSON_SET(attributes, '$.group_replication_group_name', '{detail}')`. Then, on each Router's host, run "
-                "`mysqlrouter --bootstrap USER@PRIMARY --force` with your earlier options, and restart Router",
+                Advice(
+                    "choose a quiet time, because each Router stops routing until it is set up again. On the primary, "
+                    "run this SQL as root: ",
+                    Verbatim(
+                        "`UPDATE mysql_innodb_cluster_metadata.clusters SET attributes = JSON_SET(attributes, "
+                        "'$.group_replication_group_name', '{detail}')`"
+                    ),
+                    ". Then, on each Router's host, run `mysqlrouter --bootstrap USER@PRIMARY --force` with your "
+                    "earlier options, and restart Router",
+                ),
             ),
         },
         begun="MySQL Router's metadata do not match the group",
@@ -927,7 +996,7 @@ class IssueCode(enum.StrEnum):
         "other commands may fail",
         topics=(Topic.CONTROLLERS,),
         is_advisory=True,  # the upgrade must not wait for its end
-        advice="upgrade the cluster: run `raftctl bootstrap`",
+        advice=Advice("upgrade the cluster: run ", _BOOTSTRAP),
         alert_after=None,  # such a controller has no connection to one that could report it
     )
     CERTIFICATE_EXPIRES = Entry(
@@ -986,7 +1055,7 @@ class IssueCode(enum.StrEnum):
         meaning="the archive of the binary logs is behind by more than twice `backup.archive_interval` plus 30 s. "
         "During the repository's maintenance it may wait 30 minutes longer",
         topics=(Topic.BACKUP,),
-        advice="run `raftctl doctor`: it tests the repository from each member. The archive catches up by itself",
+        advice=Advice("run ", _DOCTOR, ": it tests the repository from each member. The archive catches up by itself"),
         begun="the archive of the binary logs is stalled",
     )
     ARCHIVE_GAP = Entry(
@@ -994,7 +1063,7 @@ class IssueCode(enum.StrEnum):
         meaning="transactions were purged before they were archived, or a segment has left the repository. No restore "
         "reaches a later point until there is a new base backup",
         topics=(Topic.BACKUP,),
-        advice="a new base backup follows by itself. `raftctl backup list` shows what can be restored",
+        advice=Advice("a new base backup follows by itself. ", Command("backup list"), " shows what can be restored"),
         told_by=Event.ARCHIVE_GAP,
     )
     BACKUP_OVERDUE = Entry(
@@ -1002,7 +1071,7 @@ class IssueCode(enum.StrEnum):
         meaning="a base backup is due, and has failed twice, or is an hour late and no member can make it, or is a day "
         "late",
         topics=(Topic.BACKUP,),
-        advice="run `raftctl backup create`: it makes one now, or says why it cannot",
+        advice=Advice("run ", Command("backup create"), ": it makes one now, or says why it cannot"),
         begun="a base backup is overdue",
     )
     RESTORE_BLOCKED = Entry(
@@ -1030,9 +1099,13 @@ class IssueCode(enum.StrEnum):
         meaning="the last trial restore has failed, or gave other rows than the next base backup has. It ends when a "
         "later one passes",
         topics=(Topic.BACKUP,),
-        advice="raftctl repairs the repository, makes a new base backup, and tries again. If that has failed too, "
-        "`raftctl backup create` tries once more, before the next scheduled backup does. If rows differ, run "
-        "`raftctl checksum`, and look for sessions with `sql_log_bin = 0`",
+        advice=Advice(
+            "raftctl repairs the repository, makes a new base backup, and tries again. If that has failed too, ",
+            Command("backup create"),
+            " tries once more, before the next scheduled backup does. If rows differ, run ",
+            Command("checksum"),
+            ", and look for sessions with `sql_log_bin = 0`",
+        ),
         told_by=Event.VERIFICATION_FAILED,
     )
     VERIFICATION_SKIPPED = Entry(
@@ -1041,8 +1114,12 @@ class IssueCode(enum.StrEnum):
         "base backup lacks the rows of a table; it is then tried again with each base backup. Or the member that "
         "makes the backups was not found equal to the primary",
         topics=(Topic.BACKUP,),
-        advice="remove the cause, and run `raftctl backup create`, which then verifies too. If only a comparison is "
-        "missing, run `raftctl checksum`",
+        advice=Advice(
+            "remove the cause, and run ",
+            Command("backup create"),
+            ", which then verifies too. If only a comparison is missing, run ",
+            Command("checksum"),
+        ),
         begun="the backups could not be verified",
     )
     REPOSITORY_DAMAGED = Entry(
@@ -1051,9 +1128,13 @@ class IssueCode(enum.StrEnum):
         "nothing can be restored",
         severity=Severity.CRITICAL,
         topics=(Topic.BACKUP,),
-        advice="run `raftctl backup expire --repair` with restic 0.17 or later, or choose another backup.repository. "
-        "If the hosts may only append, give that command an --env-file that may delete. Then run "
-        "`raftctl backup create`",
+        advice=Advice(
+            "run ",
+            Command("backup expire --repair"),
+            " with restic 0.17 or later, or choose another backup.repository. If the hosts may only append, give that "
+            "command an --env-file that may delete. Then run ",
+            Command("backup create"),
+        ),
         begun="the backup repository is damaged",
     )
     BACKUP_MAINTENANCE_FAILING = Entry(
@@ -1061,9 +1142,14 @@ class IssueCode(enum.StrEnum):
         meaning="restic could not remove expired backups, nobody has removed them for 3 days, or restic's check has "
         "found damage in the repository",
         topics=(Topic.BACKUP,),
-        advice="remove the cause of the error; if the hosts may only append, remove expired backups daily with "
-        "credentials that may delete: see `raftctl backup expire --help`. `raftctl backup verify` tests whether a "
-        "restore still works",
+        advice=Advice(
+            "remove the cause of the error; if the hosts may only append, remove expired backups daily with "
+            "credentials that may delete: see ",
+            Command("backup expire --help"),
+            ". ",
+            Command("backup verify"),
+            " tests whether a restore still works",
+        ),
         begun="the maintenance of the backup repository fails",
     )
     FOREIGN_REPOSITORY = Entry(
@@ -1071,8 +1157,11 @@ class IssueCode(enum.StrEnum):
         meaning="the repository has the backups of an earlier cluster of this name, so this cluster has made none for "
         "10 minutes",
         topics=(Topic.BACKUP,),
-        advice="to replace this cluster's data with those backups, see `raftctl restore --help`. To keep its data, "
-        "choose another backup.repository",
+        advice=Advice(
+            "to replace this cluster's data with those backups, see ",
+            Command("restore --help"),
+            ". To keep its data, choose another backup.repository",
+        ),
         begun="no backups: the repository is that of an earlier cluster",
     )
 
@@ -1083,13 +1172,3 @@ _ENTRIES: Final = {code.entry.code: code.entry for code in IssueCode}
 def entry_of(code: str) -> Entry:
     """Look up a stored code. One from a later release counts as a warning."""
     return _ENTRIES.get(code) or Entry(code, meaning="")
-
-
-def sql_on(members: Sequence[str], sql: str) -> str:
-    """Return the words that advise SQL. It stays on one line, like any command."""
-    return f"on {' and '.join(members)}, run this SQL as root: `{sql}`"
-
-
-def without_commands(text: str) -> str:
-    """Return somebody else's text for an issue, without what would mark a command in it as raftctl's advice."""
-    return text.replace("`", "'").replace("Run: ", "run: ")

@@ -11,7 +11,6 @@ from raftctl.cluster.state import ClusterState
 from raftctl.planner.members.comparisons import has_own_filters
 from raftctl.planner.members.rebuilds import is_left_to_a_person
 from raftctl.reports.differences import Differs, differs
-from raftctl.status.catalogue import without_commands
 from raftctl.status.entry import Case
 from raftctl.status.evidence import Evidence
 from raftctl.status.model import ComparisonRow, Issue, IssueCode
@@ -37,11 +36,11 @@ def comparison_row(evidence: Evidence) -> ComparisonRow | None:
     return ComparisonRow(
         last_equal=utc(known.equal_ms) if known.equal_ms else None,
         last_compared=utc(last.began_ms) if last else None,
-        not_compared=tuple(map(without_commands, last.gaps)) if last else (),
+        not_compared=last.gaps if last else (),
         not_compared_count=last.gap_count if last else 0,
         due=tuple(sorted(known.due)),
         differing={name: tuple(sorted(known.differing[name].tables)) for name, _ in _findings(evidence, state)},
-        error=(primary and without_commands(primary.report.comparison_note)) or None,
+        error=(primary and primary.report.comparison_note) or None,
     )
 
 
@@ -57,7 +56,7 @@ def difference_issues(evidence: Evidence) -> Iterator[Issue]:
         return
     for name, found in _findings(evidence, state):
         why = next(text for drift, text in _WHY.items() if drift in found.drifts)
-        text = without_commands(f"differs from {state.last_primary} in {found.tables}: {why}")
+        text = f"differs from {state.last_primary} in {found.tables}: {why}"
         text += (obstacle := evidence.why_not_rebuilt(name))
         is_repaired = name in state.rebuilds or (
             found.is_certain and not (obstacle or is_left_to_a_person(state, name) or _filters(evidence, name))

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Final
 
+from raftctl.advice import Advice, Verbatim
 from raftctl.reports.facts import MemberFacts
 from raftctl.status.model import Issue, IssueCode
 
@@ -19,7 +20,10 @@ def dependency_issues(facts: Mapping[str, MemberFacts]) -> Iterator[Issue]:
         if told.own_disk and not is_told:
             yield Issue(IssueCode.DISK_FULL, name, f"the controller cannot write in {told.own_disk}")
         if (days := told.mysqld_days_left) is not None and 0 < days <= MYSQLD_CERTIFICATE_DAYS:
-            text = f"mysqld's certificate expires in {days:.0f} days. Renew it, and run ALTER INSTANCE RELOAD TLS"
+            text = Advice(
+                f"mysqld's certificate expires in {days:.0f} days. Renew it, and run ",
+                Verbatim("ALTER INSTANCE RELOAD TLS"),
+            )
             yield Issue(IssueCode.MYSQLD_CERTIFICATE, name, text)
 
 

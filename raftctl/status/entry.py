@@ -138,7 +138,7 @@ class Entry:
     hinders_writes: bool = False  # if its member is writable
     is_advisory: bool = False  # it may last on a cluster whose members all work
 
-    advice: str = ""  # "" if the issue's own text says what to do
+    advice: str = ""  # `Steps` if the leader may refuse one of them; "" if the issue's own text says what to do
     manual: str = ""  # further advice, only for the reference page
     cases: Mapping[Case, Form] = dataclasses.field(default_factory=dict)
     attention: Attention = Attention.NOW

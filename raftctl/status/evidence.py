@@ -10,7 +10,6 @@ import msgspec
 from raftctl.cluster.state import ClusterState, Member
 from raftctl.reports.facts import MemberFacts, MySQLFacts, MySQLState
 from raftctl.reports.observation import MySQLObservation
-from raftctl.status.catalogue import without_commands
 from raftctl.status.model import Quorum
 
 
@@ -64,7 +63,7 @@ class Evidence:
     def why_not_rebuilt(self, name: str) -> str:
         """Return the sentence to add to an issue that raftctl would end by a rebuild, "" if nothing prevents that."""
         obstacle = mysql.rebuild_obstacle if (mysql := self.mysql(name)) else None
-        return f". raftctl cannot rebuild it: {without_commands(obstacle)}" if obstacle else ""
+        return f". raftctl cannot rebuild it: {obstacle}" if obstacle else ""
 
     def controller_error(self, name: str) -> str | None:
         """Return why the controller gave no answer. None if it did, or was not asked."""

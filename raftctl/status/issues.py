@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
+from raftctl.advice import Advice, Command, Verbatim, joined
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.rules.maintenance import utc
 from raftctl.cluster.settings.durability import can_commit, stand_ins, wanted_acks
@@ -13,6 +14,7 @@ from raftctl.planner.evidence.rehearsal import describe_path
 from raftctl.planner.evidence.trust import is_wrong
 from raftctl.planner.members.rebuilds import fullest
 from raftctl.planner.prediction.estimates import about
+from raftctl.planner.refusal import REBUILD, SWITCHOVER
 from raftctl.reports.error_texts import NO_SPACE
 from raftctl.reports.facts import (
     NO_BINARY_LOG,
@@ -147,7 +149,9 @@ def _authority_issue(rows: tuple[MemberRow, ...]) -> Iterator[Issue]:
     """Warn once for the whole cluster if the certificate authority expires soon."""
     left = min((row.authority_days_left for row in rows if row.authority_days_left is not None), default=None)
     if left is not None and left < CERTIFICATE_WARNING_DAYS:
-        text = f"the certificate authority expires in {left:.0f} days. Run `raftctl rotate certificates --authority`"
+        text = Advice(
+            f"the certificate authority expires in {left:.0f} days. Run ", Command("rotate certificates --authority")
+        )
         yield Issue(IssueCode.CERTIFICATE_EXPIRES, None, text)
 
 
@@ -155,7 +159,8 @@ def _cluster_issues(
     state: ClusterState, rows: tuple[MemberRow, ...], heard: frozenset[str], witness: WitnessLogRow | None
 ) -> Iterator[Issue]:
     if state.phase is Phase.UNINITIALIZED:
-        yield Issue(IssueCode.NOT_INITIALIZED, None, "the cluster is not initialised: run `raftctl bootstrap`")
+        text: str = Advice("the cluster is not initialised: run ", Command("bootstrap"))
+        yield Issue(IssueCode.NOT_INITIALIZED, None, text)
     elif not state.primary:
         yield Issue(IssueCode.NO_PRIMARY, None, f"no primary: a {state.phase} is in progress (epoch {state.epoch})")
     else:
@@ -246,15 +251,16 @@ def _stuck_commits(primary: str, mysql: MySQLRow, rows: tuple[MemberRow, ...], w
 def _certificate_issues(state: ClusterState | None, row: MemberRow) -> Iterator[Issue]:
     if row.certificate_days_left is not None and row.certificate_days_left < CERTIFICATE_WARNING_DAYS:
         left = row.certificate_days_left
-        text = f"the certificate expires in {left:.0f} days. Run `raftctl rotate certificates`"
+        text = Advice(f"the certificate expires in {left:.0f} days. Run ", Command("rotate certificates"))
         if left <= 0:
-            text = "the certificate has expired. Run `raftctl bootstrap`"
+            text = Advice("the certificate has expired. Run ", Command("bootstrap"))
         yield Issue(IssueCode.CERTIFICATE_EXPIRES, row.name, text)
     shown = state.certificates.get(row.name) if state else None
     if shown is not None and not shown.authority:
-        text = (
-            "mysqld's certificate has expired, or ssl_ca lacks its issuer. So replicas send their passwords without "
-            "verifying the server. Renew the certificate and run ALTER INSTANCE RELOAD TLS"
+        text = Advice(
+            "mysqld's certificate has expired, or ssl_ca lacks its issuer. So replicas send their passwords "
+            "without verifying the server. Renew the certificate and run ",
+            Verbatim("ALTER INSTANCE RELOAD TLS"),
         )
         yield Issue(IssueCode.MYSQLD_CERTIFICATE, row.name, text)
 
@@ -366,9 +372,11 @@ def _fitness_issues(facts: Mapping[str, MemberFacts]) -> Iterator[Issue]:
             yield Issue(IssueCode.WRITES_UNPROTECTED, name, fitness.unprotected)
     reports = {name: one.report for name, one in facts.items()}
     if (holder := fullest(reports)) and (primary := facts[holder].state.primary):
-        text = (
-            f"lacks rows of {', '.join(reports[holder].fitness.surplus)} that {holder} has, because a CLONE has left "
-            f"them out. To get them back, run `raftctl switchover --to {holder}`, and then rebuild {primary}"
+        text = Advice(
+            f"lacks rows of {', '.join(reports[holder].fitness.surplus)} that {holder} has, because a CLONE has "
+            "left them out. To get them back, run ",
+            Command(f"switchover --to {holder}"),
+            f", and then rebuild {primary}",
         )
         yield Issue(IssueCode.ROWS_MISSING, primary, text)
 
@@ -378,10 +386,10 @@ def _forgetting_issues(state: ClusterState | None, facts: Mapping[str, MemberFac
     if state is None or state.is_async:
         return
     primary = state.primary or state.previous_primary
-    text = (
-        "lost power or data, and may lack writes that it has acknowledged. It counts in a failover again "
-        f"when it has caught up with {primary}. If {primary} is down, start it; if it is lost for good, "
-        "see `raftctl failover --help`"
+    text = Advice(
+        "lost power or data, and may lack writes that it has acknowledged. It counts in a failover again when it "
+        f"has caught up with {primary}. If {primary} is down, start it; if it is lost for good, see ",
+        Command("failover --help"),
     )
     for name in state.sync_set:
         if name != primary and name in facts and facts[name].report.forgot:
@@ -397,10 +405,8 @@ def _data_issues(state: ClusterState | None, facts: Mapping[str, MemberFacts]) -
     for name, one in sorted(facts.items()):
         for kept in one.kept:
             if kept.is_missed:
-                text = (
-                    f"{kept.path} has {kept.why}. Copy what you need to the primary, then run on {name}: {kept.remove}"
-                )
-                yield Issue(IssueCode.DATA_KEPT, name, text)
+                text = f"{kept.path} has {kept.why}. Copy what you need to the primary, then run on {name}: "
+                yield Issue(IssueCode.DATA_KEPT, name, Advice(text, Verbatim(kept.remove)))
         for server in one.side_servers:
             beside = "the primary" if state and name == state.primary else "this member"
             text = f"a restored server in {server.directory} takes memory and disk space from {beside}"
@@ -412,10 +418,11 @@ def _data_issues(state: ClusterState | None, facts: Mapping[str, MemberFacts]) -
         text = f"no {'login' if stall.of_logins else 'write'} has finished for {stall.seconds:.0f} s: {stall.text}"
         yield Issue(IssueCode.WRITES_STALLED, state.primary, text)
     if report.unreplicated:
-        rebuilds = ", then ".join(f"`raftctl member rebuild {m}`" for m in state.data_members if m != state.primary)
-        text = (
+        rebuilds = joined(", then ", (REBUILD.about(m) for m in state.data_members if m != state.primary))
+        text = Advice(
             f"has {report.unreplicated.count()} transactions that no replica has and no binary log can deliver, "
-            f"as after loading a dump: {report.unreplicated}. To copy them to the replicas, run {rebuilds}"
+            f"as after loading a dump: {report.unreplicated}. To copy them to the replicas, run ",
+            rebuilds,
         )
         yield Issue(IssueCode.DATA_NOT_REPLICATED, state.primary, text)
 
@@ -429,20 +436,24 @@ def _path_issues(state: ClusterState | None, facts: Mapping[str, MemberFacts]) -
                 continue
             fix = _fix_for_path(state, one.report, facts[source].report, failure)
             if failure.is_about_account and len({one.secrets, facts[source].secrets} - {""}) > 1:
-                fix = "A rotation has left the two hosts with different passwords: run `raftctl rotate passwords`"
-            yield Issue(IssueCode.PATH_FAILS, source, f"{describe_path(member, source, failure)}. {fix}")
+                fix = Advice(
+                    "A rotation has left the two hosts with different passwords: run ", Command("rotate passwords")
+                )
+            yield Issue(IssueCode.PATH_FAILS, source, Advice(f"{describe_path(member, source, failure)}. ", fix))
 
 
 def _fix_for_path(state: ClusterState, follower: MemberReport, source: MemberReport, failure: PathFailure) -> str:
     if failure.code != NO_BINARY_LOG:
         if follower.member != source.member:
             return f"Remove the cause on {source.member}, or between the two hosts"
-        return "Run `raftctl bootstrap`" if failure.is_about_account else f"Remove the cause on {source.member}"
+        if failure.is_about_account:
+            return Advice("Run ", Command("bootstrap"))
+        return f"Remove the cause on {source.member}"
     is_behind = source.observation is not None and not source.observation.gtid_purged <= follower.transactions
     faulty = follower.member if is_behind and follower.member != state.primary and not source.errant else source.member
-    rotate = "" if is_behind else f"On {source.member}, run FLUSH LOCAL BINARY LOGS and purge the earlier ones. "
-    first = "`raftctl switchover`, then " if faulty == state.primary else ""
-    return f"{rotate}If this lasts, run {first}`raftctl member rebuild {faulty}`"
+    rotate = Advice(f"On {source.member}, run ", Verbatim("FLUSH LOCAL BINARY LOGS"), " and purge the earlier ones. ")
+    first = Advice(SWITCHOVER, ", then ") if faulty == state.primary else ""
+    return Advice("" if is_behind else rotate, "If this lasts, run ", first, REBUILD.about(faulty))
 
 
 def _outsider_issues(state: ClusterState | None, found: tuple[Outsider, ...]) -> tuple[Issue, ...]:
@@ -488,9 +499,11 @@ def _two_branches(evidence: Evidence) -> tuple[Issue, ...]:
     if len(branches) < 2:
         return ()
     sides = "; ".join(f"{', '.join(names)} in branch {branch}" for branch, names in branches.items())
-    text = (
-        f"separate runs of `force-members` have split the cluster: {sides}. Each side might accept writes. "
-        "Choose one side, and run `raftctl force-members NAME... --fence` with the names of its members"
+    text = Advice(
+        f"separate runs of `force-members` have split the cluster: {sides}. Each side might accept writes. Choose "
+        "one side, and run ",
+        Command("force-members NAME... --fence"),
+        " with the names of its members",
     )
     return (Issue(IssueCode.TWO_BRANCHES, None, text),)
 
@@ -508,14 +521,16 @@ def _failing_actions(evidence: Evidence) -> tuple[Issue, ...]:
 def _held_back(evidence: Evidence) -> tuple[Issue, ...]:
     leader = evidence.facts.get(evidence.leader or "")
     texts = leader.held_back if leader is not None else ()
-    return tuple(Issue(IssueCode.HELD_BACK, None, f"a failover or another change must wait: {text}") for text in texts)
+    return tuple(
+        Issue(IssueCode.HELD_BACK, None, Advice("a failover or another change must wait: ", text)) for text in texts
+    )
 
 
 def single_points(causes: Mapping[str, str], others: tuple[Issue, ...]) -> tuple[Issue, ...]:
     if any(issue.code.is_outage for issue in others):
         return ()  # the present trouble comes first
     return tuple(
-        Issue(IssueCode.SINGLE_POINT_OF_FAILURE, name, f"if {name} is lost, writes stop: {cause}")
+        Issue(IssueCode.SINGLE_POINT_OF_FAILURE, name, Advice(f"if {name} is lost, writes stop: ", cause))
         for name, cause in causes.items()
     )
 
@@ -537,9 +552,10 @@ def needed_zones(evidence: Evidence, zones: tuple[ZoneTolerance, ...], others: t
     if is_unseen or any(issue.code.is_outage for issue in others):
         return ()
     if not is_zoned(state):
-        text = (
-            "durability is zone, but all data members are in one zone, and so are the writes. Give another zone a data "
-            "member, or run `raftctl config set durability=majority`"
+        text = Advice(
+            "durability is zone, but all data members are in one zone, and so are the writes. Give another zone a "
+            "data member, or run ",
+            Command("config set durability=majority"),
         )
         return (Issue(IssueCode.ZONE_CANNOT_BE_LOST, None, text),)
     present = evidence.heard & set(state.voting_members)
@@ -548,7 +564,7 @@ def needed_zones(evidence: Evidence, zones: tuple[ZoneTolerance, ...], others: t
 
 
 def zone_text(zone: ZoneTolerance) -> str:
-    return f"zone {zone.name} cannot be lost: {zone.cause}"
+    return Advice(f"zone {zone.name} cannot be lost: ", zone.cause or "")
 
 
 def _is_promised(state: ClusterState, zone: ZoneTolerance) -> bool:

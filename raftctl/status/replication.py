@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import islice
 
+from raftctl.advice import Advice, Verbatim
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.evidence.trust import READERS_LAG_SECONDS
@@ -14,7 +15,6 @@ from raftctl.reports.error_numbers import FULL_TEXT
 from raftctl.reports.facts import STALLED_SECONDS, MySQLFacts, MySQLState
 from raftctl.reports.group_view import GroupState, shows_invalid_certificate
 from raftctl.reports.observation import DIVERGED, MySQLObservation, ReceiverState
-from raftctl.status.catalogue import sql_on, without_commands
 from raftctl.status.entry import Case
 from raftctl.status.evidence import Evidence
 from raftctl.status.model import Issue, IssueCode, MemberRow, MySQLRow
@@ -67,7 +67,7 @@ def _failure(seen: MySQLObservation) -> ApplierFailure | None:
 def not_replicating(evidence: Evidence, row: MemberRow, mysql: MySQLRow) -> Issue:
     seen = evidence.observation(row.name)
     if seen is not None and (error := _applier_error(seen)):
-        return _failed_applier(evidence, row.name, seen, without_commands(error))
+        return _failed_applier(evidence, row.name, seen, error)
     if _is_rejected(evidence, row.name):
         text = "cannot join the group: mysqld's certificate has expired, or ssl_ca lacks its issuer"
         return Issue(IssueCode.REPLICA_NOT_REPLICATING, row.name, text, Case.CERTIFICATE)
@@ -98,7 +98,7 @@ def _failed_applier(evidence: Evidence, name: str, seen: MySQLObservation, error
     skip = f"SET gtid_next = '{gtid}'; BEGIN; COMMIT; SET gtid_next = 'AUTOMATIC'"
     start = "" if seen.channel is None else "; START REPLICA SQL_THREAD FOR CHANNEL ''"
     text = f"MySQL {seen.version} fails on a statement; {error}"
-    return Issue(code, name, text, Case.STATEMENT_FAILS, sql_on(alike, skip + start))
+    return Issue(code, name, text, Case.STATEMENT_FAILS, _sql_on(alike, skip + start))
 
 
 def _has_lost_its_primary(evidence: Evidence) -> bool:
@@ -152,9 +152,13 @@ def awaited_members(evidence: Evidence, state: ClusterState) -> Iterator[Issue]:
 
 
 def _lock_text(mysql: MySQLFacts) -> str:
-    sessions = ", ".join(f"{one.session} ({without_commands(one.account)})" for one in mysql.blockers)
+    sessions = ", ".join(f"{one.session} ({one.account})" for one in mysql.blockers)
     return f"the applier waits for a lock of session {sessions}"
 
 
 def _kill(member: str, mysql: MySQLFacts) -> str:
-    return sql_on([member], "; ".join(f"KILL {one.session}" for one in mysql.blockers))
+    return _sql_on([member], "; ".join(f"KILL {one.session}" for one in mysql.blockers))
+
+
+def _sql_on(members: Sequence[str], sql: str) -> Advice:
+    return Advice(f"on {' and '.join(members)}, run this SQL as root: ", Verbatim(f"`{sql}`"))

@@ -6,7 +6,6 @@ from collections.abc import Iterator, Mapping
 
 from raftctl.cluster.state import ClusterState
 from raftctl.reports.facts import MemberFacts
-from raftctl.status.catalogue import without_commands
 from raftctl.status.entry import Case
 from raftctl.status.model import Issue, IssueCode
 
@@ -21,4 +20,4 @@ def router_issues(state: ClusterState | None, facts: Mapping[str, MemberFacts]) 
         case = Case.UNSUPPORTED
     elif trouble.group_name:
         case = Case.GROUP_RENAMED
-    yield Issue(IssueCode.ROUTER_METADATA, None, without_commands(trouble.text), case, trouble.group_name)
+    yield Issue(IssueCode.ROUTER_METADATA, None, trouble.text, case, trouble.group_name)

@@ -10,7 +10,6 @@ from raftctl.cluster.state import CLUSTER_VERSION, ClusterState, OutsideSource
 from raftctl.planner.evidence.trust import READERS_LAG_SECONDS
 from raftctl.reports.error_numbers import FULL_TEXT
 from raftctl.reports.observation import ReceiverState
-from raftctl.status.catalogue import without_commands
 from raftctl.status.evidence import Evidence
 from raftctl.status.model import Issue, IssueCode, SourceRow, SourceState
 
@@ -55,7 +54,7 @@ def _issues(evidence: Evidence, state: ClusterState, row: SourceRow) -> Iterator
     if row.error:
         seen = evidence.observation(state.primary)
         more = f". {FULL_TEXT}" if seen and any(one.applier_error == row.error for one in seen.sources) else ""
-        yield Issue(IssueCode.SOURCE_FAILING, None, f"cannot follow {which}: {_quoted(row.error)}{more}")
+        yield Issue(IssueCode.SOURCE_FAILING, None, f"cannot follow {which}: {_on_one_line(row.error)}{more}")
     if row.state is not SourceState.FOLLOWING:
         return
     if state.sources[row.name].login.needs_pin and state.cluster_version >= CLUSTER_VERSION:
@@ -64,8 +63,10 @@ def _issues(evidence: Evidence, state: ClusterState, row: SourceRow) -> Iterator
         yield Issue(IssueCode.SOURCE_LAGGING, None, f"is {row.lag_seconds:.0f} s behind {which}")
     for member in state.data_members:
         if error := _error_on(evidence, member, state.sources[row.name]):
-            yield Issue(IssueCode.SOURCE_FAILING, member, f"could not start a channel from {which}: {_quoted(error)}")
+            yield Issue(
+                IssueCode.SOURCE_FAILING, member, f"could not start a channel from {which}: {_on_one_line(error)}"
+            )
 
 
-def _quoted(error: str) -> str:
-    return without_commands(" ".join(error.split()))
+def _on_one_line(error: str) -> str:
+    return " ".join(error.split())

@@ -2,33 +2,34 @@
 
 from __future__ import annotations
 
-import re
 from typing import Final
 
+from raftctl.advice import Advice, Command, Steps, Verbatim, commands_of, filled
+from raftctl.escaping import without_backticks
 from raftctl.planner.prediction.estimates import backlog_text
+from raftctl.planner.refusal import REJOIN, REMOVE
 from raftctl.reports.facts import MySQLState
-from raftctl.status.catalogue import without_commands
 from raftctl.status.entry import Case, WaitsFor
 from raftctl.status.model import MULTI_PRIMARY, ClusterStatus, Issue, IssueCode, MemberRow
 
 RECONNECT_SECONDS: Final = 4.0
-LOGS: Final = "see `raftctl logs {member}`"
-_COMMAND: Final = re.compile(r"`raftctl\s([^`]+)`")
-_ONLY_SHOWS: Final = re.compile(r"(logs|explain|history)\b")
-_SENTENCE: Final = re.compile(r"(?<=\.) (?=[A-Z`])")
+LOGS: Final = Advice("see ", Command("logs {member}"))
+_ONLY_SHOW: Final = ("logs", "explain", "history")  # advice with no other command is general
 
 # What to do instead of waiting.
-AWAY: Final = "start its host and its controller. If it is lost for good, run `raftctl member remove {member}`"
+AWAY: Final = Steps("start its host and its controller", Advice("If it is lost for good, run ", REMOVE))
 WITHOUT_QUORUM: Final = "restore the quorum first: nothing changes without it"
-FAILING: Final = f"raftctl keeps trying. If the error stays, remove the cause; {LOGS}"
+FAILING: Final = Advice("raftctl keeps trying. If the error stays, remove the cause; ", LOGS)
 NOT_POSSIBLE: Final = "would help, but is not possible now"
 IN_THE_CAUSE: Final = "do what the cause says"
-RESTS: Final = "raftctl admits it after a pause. To admit it now, run `raftctl member rejoin {member}`"
-HELD: Final = "raftctl cannot go on by itself: see the other lines, and `raftctl explain`"
+RESTS: Final = Advice("raftctl admits it after a pause. To admit it now, run ", REJOIN)
+HELD: Final = Advice("raftctl cannot go on by itself: see the other lines, and ", Command("explain"))
 
 # What to expect of work that grows with the data.
 APPLYING: Final = "wait: {member} has {left}"
-LONG_STATEMENT: Final = ". If that number stays, SHOW PROCESSLIST there shows the long statement, or what blocks it"
+LONG_STATEMENT: Final = Advice(
+    ". If that number stays, ", Verbatim("SHOW PROCESSLIST"), " there shows the long statement, or what blocks it"
+)
 CONNECTING: Final = "wait some seconds: raftctl is connecting {names} to the primary"
 JUST_BEGUN: Final = "look again in 5 s: this has only just begun, and replicas need a moment after a change of primary"
 STARTING: Final = "let mysqld go on: crash recovery can take long, and a restart begins it again"
@@ -39,41 +40,40 @@ def advice(issue: Issue, status: ClusterStatus) -> str:
     """Return what to do about the issue, or "" if its entry leaves that to `issue.text`.
 
     A controller that names a command knows more than general advice does, and one cause must not have two steps."""
-    step = _filled_step(issue, status)
-    is_general = step and all(_ONLY_SHOWS.match(command) for command in commands_in(step))
-    if is_general and not commands_in(issue.text) <= commands_in(step):
+    step = _step(issue, status)
+    commands = commands_of(step)
+    is_general = step and all(command.words.split()[0] in _ONLY_SHOW for command in commands)
+    if is_general and not commands_of(issue.text) <= commands:
         return IN_THE_CAUSE
     if (allowed := accepted(step, status)) or not step:
         return allowed
-    command = min(commands_in(step) & status.refused.keys())
-    return f"{command} {NOT_POSSIBLE}: {without_commands(status.refused[command])}"
+    words = min(_refused(step, status))
+    return f"{words} {NOT_POSSIBLE}: {without_backticks(status.refused[words])}"  # its hint is not the next step
 
 
 def is_refused(issue: Issue, status: ClusterStatus) -> bool:
     """Whether the leader would refuse all that the advice for this issue offers."""
-    step = _filled_step(issue, status)
+    step = _step(issue, status)
     return bool(step) and not accepted(step, status)
 
 
-def commands_in(text: str) -> set[str]:
-    """Return the words after `raftctl` of each command that the text names."""
-    return set(_COMMAND.findall(text))
+def accepted(offered: str, status: ClusterStatus) -> Steps:
+    """Return the steps without those that have a command which the leader would refuse."""
+    steps = offered.steps if isinstance(offered, Steps) else (offered,)
+    return Steps(*(step for step in steps if not _refused(step, status)))
 
 
-def accepted(text: str, status: ClusterStatus) -> str:
-    """Return the advice without its sentences that name a command which the leader would refuse."""
-    sentences = [one for one in _SENTENCE.split(text) if commands_in(one).isdisjoint(status.refused)]
-    return " ".join(sentences).removesuffix(".")
-
-
-def _filled_step(issue: Issue, status: ClusterStatus) -> str:
-    return _step(issue, status).format(member=issue.member or "", detail=issue.detail)
+def _refused(step: str, status: ClusterStatus) -> set[str]:
+    return {command.words for command in commands_of(step)} & status.refused.keys()
 
 
 def _step(issue: Issue, status: ClusterStatus) -> str:
+    def for_issue(template: str) -> str:
+        return filled(template, member=issue.member or "", detail=issue.detail)
+
     quorum, entry = status.quorum, issue.code.entry
     if issue.form:
-        return issue.form.advice
+        return for_issue(issue.form.advice)
     clocks = [one for one in status.issues if one.case is Case.CUT_OFF]
     if issue.code is IssueCode.NO_QUORUM and clocks:
         return advice(clocks[0], status)
@@ -81,8 +81,9 @@ def _step(issue: Issue, status: ClusterStatus) -> str:
         return "wait some seconds: the controllers elect a leader. If they do not, check the network between them"
     if issue.code is IssueCode.TWO_WRITABLE and (step := _fence_by_hand(status)):
         return step
-    instead = entry.waits_for and (_other_cause(issue, status) or _own_error(issue, status))
-    return instead or _work_left(issue, status) or entry.advice
+    if entry.waits_for and (instead := _other_cause(issue, status) or _own_error(issue, status)):
+        return for_issue(instead)
+    return _work_left(issue, status) or for_issue(entry.advice)
 
 
 def _row_of(issue: Issue, status: ClusterStatus) -> MemberRow | None:
@@ -95,9 +96,10 @@ def _fence_by_hand(status: ClusterStatus) -> str | None:
     if not status.quorum.ok or status.primary not in writable or status.group_mode == MULTI_PRIMARY:
         return None
     others = " and ".join(name for name in writable if name != status.primary)
-    return (
-        f"leave the primary {status.primary} alone. If raftctl has not made {others} read-only within 15 s, run "
-        f"SET GLOBAL super_read_only = ON on {others}, or stop mysqld there"
+    return Advice(
+        f"leave the primary {status.primary} alone. If raftctl has not made {others} read-only within 15 s, run ",
+        Verbatim("SET GLOBAL super_read_only = ON"),
+        f" on {others}, or stop mysqld there",
     )
 
 
@@ -124,13 +126,13 @@ def _other_cause(issue: Issue, status: ClusterStatus) -> str | None:
         return HELD if is_held and not status.is_recovering else None
     if row is None or row.mysql is None or waits_for is WaitsFor.RAFT_LOG:
         return None
-    held = (commands_in(one.text) for one in status.issues if one.code is IssueCode.HELD_BACK)
-    if any(f"member rejoin {row.name}" in commands for commands in held):
+    held = (commands_of(one.text) for one in status.issues if one.code is IssueCode.HELD_BACK)
+    if any(REJOIN.about(row.name) in commands for commands in held):
         return RESTS
     if hindrances := [one.code for one in status.issues if one.member == row.name and one.code.entry.blocks_return]:
         return f"it cannot return before you have solved: {', '.join(hindrances)}"
     if row.mysql.state == MySQLState.DOWN:
-        return while_starting(row) or f"start its mysqld. If it does not start, {LOGS}"
+        return while_starting(row) or Advice("start its mysqld. If it does not start, ", LOGS)
     return None
 
 
@@ -168,7 +170,7 @@ def _work_left(issue: Issue, status: ClusterStatus) -> str | None:
         if mysql and mysql.is_catching_up and not (mysql.error or mysql.is_stuck):
             left = backlog_text(mysql.backlog or 0, mysql.backlog_seconds, mysql.long_statement)
             is_unexplained = mysql.backlog_seconds is None and mysql.long_statement is None
-            return APPLYING.format(member=row.name, left=left) + (LONG_STATEMENT if is_unexplained else "")
+            return Advice(APPLYING.format(member=row.name, left=left), LONG_STATEMENT if is_unexplained else "")
     if issue.code is IssueCode.ACKS_SHORT and (names := [row.name for row in rows if _is_connecting(row)]):
         return CONNECTING.format(names=" and ".join(names))
     return JUST_BEGUN if issue.code is IssueCode.ACKS_SHORT and _has_just_moved(status) else None

@@ -5,8 +5,8 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterable, Iterator, Mapping
 
+from raftctl.advice import Advice, Command, Verbatim, joined
 from raftctl.reports.facts import MemberReport
-from raftctl.status.catalogue import without_commands
 from raftctl.status.entry import Case
 from raftctl.status.evidence import Evidence
 from raftctl.status.model import Issue, IssueCode
@@ -27,10 +27,10 @@ def variable_issues(evidence: Evidence) -> Iterator[Issue]:
         if report.variables and report.variables.differing:
             texts = (text for _, text in sorted(report.variables.differing.items()))
             again = _assignments(state.settings.mysqld, report.variables.differing)
-            yield Issue(IssueCode.SETTING_DIFFERS, name, without_commands("; ".join(texts)), Case.SETTING_KNOWN, again)
+            yield Issue(IssueCode.SETTING_DIFFERS, name, "; ".join(texts), Case.SETTING_KNOWN, again)
         is_candidate = name in state.data_members and name != state.primary and state.primary in reports
-        if is_candidate and (lacks := ". Also, ".join(_shortfalls(report, reports[state.primary]))):
-            yield Issue(IssueCode.CANNOT_SERVE, name, f"could not serve today's applications: {lacks}")
+        if is_candidate and (lacks := joined(". Also, ", _shortfalls(report, reports[state.primary]))):
+            yield Issue(IssueCode.CANNOT_SERVE, name, Advice("could not serve today's applications: ", lacks))
 
 
 def _assignments(settings: Mapping[str, str], names: Iterable[str]) -> str:
@@ -40,7 +40,9 @@ def _assignments(settings: Mapping[str, str], names: Iterable[str]) -> str:
 
 def _shortfalls(candidate: MemberReport, primary: MemberReport) -> Iterator[str]:
     def too_low(name: str, value: int, need: str, theirs: int) -> str:
-        return f"{name} is {value}, but {primary.member} {need}. Run `raftctl config set mysqld.{name}={theirs}`"
+        return Advice(
+            f"{name} is {value}, but {primary.member} {need}. Run ", Command(f"config set mysqld.{name}={theirs}")
+        )
 
     own, busy = candidate.observation, primary.observation
     if own and busy and 0 < own.connections_max < min(busy.connections + 1, busy.connections_max):
@@ -54,10 +56,13 @@ def _shortfalls(candidate: MemberReport, primary: MemberReport) -> Iterator[str]
     if offer.max_allowed_packet < (packet := use.max_allowed_packet):
         yield too_low("max_allowed_packet", offer.max_allowed_packet, f"allows {packet}", packet)
     if lacking := [f"{user!r}@{host!r}" for user, host in offer.lacking if (user, host) in use.in_use]:
-        shown = without_commands(", ".join(lacking[:ACCOUNTS_SHOWN]))
+        shown = ", ".join(lacking[:ACCOUNTS_SHOWN])
         more = f" and {len(lacking) - ACCOUNTS_SHOWN} more" if len(lacking) > ACCOUNTS_SHOWN else ""
         yield (
-            f"accounts in use are missing or locked here: {shown}{more}. "
-            f"On {primary.member}, repeat their CREATE USER IF NOT EXISTS, GRANT or ACCOUNT UNLOCK with the binary "
-            f"log on. Or run `raftctl member rebuild {candidate.member} --from-primary`"
+            Advice(
+                f"accounts in use are missing or locked here: {shown}{more}. On {primary.member}, repeat their ",
+                Verbatim("CREATE USER IF NOT EXISTS"),
+                ", GRANT or ACCOUNT UNLOCK with the binary log on. Or run ",
+                Command(f"member rebuild {candidate.member} --from-primary"),
+            )
         )

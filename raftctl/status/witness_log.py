@@ -16,7 +16,7 @@ from raftctl.planner.prediction.estimates import hours_text
 from raftctl.reports.facts import MySQLState
 from raftctl.reports.witness_log import WitnessLog
 from raftctl.sizes import size_text
-from raftctl.status.catalogue import LOG_HOURS_MIN, LOG_SHARE_MAX, without_commands
+from raftctl.status.catalogue import LOG_HOURS_MIN, LOG_SHARE_MAX
 from raftctl.status.entry import Case
 from raftctl.status.evidence import Evidence
 from raftctl.status.model import Issue, IssueCode, MemberRow, WitnessLogRow
@@ -122,7 +122,7 @@ def room_needed(state: ClusterState) -> int:
 def _not_ready(evidence: Evidence, state: ClusterState) -> Iterator[Issue]:
     for name in _on_call(state):
         if (log := _told_by(evidence, name)) and (log.trouble or log.room_bytes < room_needed(state)):
-            why = without_commands(log.trouble) or f"its disk has space for only {size_text(log.room_bytes)} of log"
+            why = log.trouble or f"its disk has space for only {size_text(log.room_bytes)} of log"
             yield Issue(IssueCode.WITNESS_NOT_READY, name, f"could not stand in for a replica: {why}")
 
 
@@ -169,7 +169,7 @@ def _failing(evidence: Evidence, state: ClusterState, row: WitnessLogRow) -> Ite
     """A shipper fails while the witness is full, broken or gone. That has its own issue, so it is not told again."""
     code = IssueCode.WITNESS_LOG_FAILING
     if row.error and not row.is_full:
-        yield Issue(code, row.witness, without_commands(row.error))
+        yield Issue(code, row.witness, row.error)
     elif row.is_damaged and state.acting_witness and state.phase is not Phase.FAILOVER and row.acknowledges:
         text = f"its log was damaged or deleted, and {state.last_primary} fills it again"
         yield Issue(code, row.witness, f"{text}. Until then, the last writes are on one disk", Case.REFILLS)
@@ -179,4 +179,4 @@ def _failing(evidence: Evidence, state: ClusterState, row: WitnessLogRow) -> Ite
     for name in state.data_members:
         if name in evidence.peers and (why := evidence.peers[name].report.log_trouble) and not is_explained:
             action = "" if name == state.serving else f"cannot get the log from {row.witness}: "
-            yield Issue(code, name, action + without_commands(why))
+            yield Issue(code, name, action + why)

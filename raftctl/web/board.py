@@ -12,6 +12,7 @@ from typing import Final
 import msgspec
 
 from raftctl import __version__
+from raftctl.advice import Command, pieces
 from raftctl.client import wording
 from raftctl.client.lookup import has_inventory, inventory_file, known_cluster, known_clusters
 from raftctl.client.overview import worst_first
@@ -42,11 +43,10 @@ from raftctl.web.watch import (
 STALE_SECONDS: Final = 8.0  # a round with a silent host takes 3 s, and the next one ends 4 s later
 INVENTORY_SECONDS: Final = 2.0
 
-# A command is pasted into a shell, and an issue can quote a table's name or an error. So it has only harmless
-# characters, and no flag that would answer its question for confirmation.
+# A command is pasted into a shell, and a controller may have sent it. So it has only harmless characters, and no flag
+# that would answer its question for confirmation.
 _FLAGS: Final = "help|authority|to|via|for|dry-run|repair|even-if-healthy|steps"
-_WORD: Final = rf"(?:[a-zA-Z0-9_][a-zA-Z0-9_:=-]*(?:\.[a-zA-Z0-9_:=-]+)*|--(?:{_FLAGS}))"
-_COMMAND: Final = re.compile(rf"`(raftctl(?: {_WORD})+)`|(?<=Run: )(raftctl(?: {_WORD})+)$")
+_HARMLESS_WORD: Final = re.compile(rf"[a-zA-Z0-9_][a-zA-Z0-9_:=-]*(?:\.[a-zA-Z0-9_:=-]+)*|--(?:{_FLAGS})")
 
 
 class Part(msgspec.Struct, frozen=True):
@@ -69,7 +69,7 @@ class ProblemView(msgspec.Struct, frozen=True):
 
 
 def problem_view(problem: Problem) -> ProblemView:
-    """Look for commands in an issue's text only if that is the advice. Others quote users, as a pause's reason."""
+    """Offer the commands of an issue's text only if that is the advice."""
     causes, consequences = (
         [IssueView(one.code, one.member, [Part(one.text)] if problem.advice else parts(one.text)) for one in issues]
         for issues in (problem.causes, problem.consequences)
@@ -79,9 +79,13 @@ def problem_view(problem: Problem) -> ProblemView:
 
 
 def parts(text: str) -> list[Part]:
-    """Split raftctl's own text at its commands."""
-    pieces = _COMMAND.split(text)  # the text before a command, then the pattern's two groups
-    return [Part(piece, is_command=at % 3 > 0) for at, piece in enumerate(pieces) if piece]
+    """Split the text at the commands that the page offers to copy."""
+    return [
+        Part(f"raftctl {piece.words}", is_command=True)
+        if isinstance(piece, Command) and all(map(_HARMLESS_WORD.fullmatch, piece.words.split(" ")))
+        else Part(piece)
+        for piece in pieces(text)
+    ]
 
 
 class ClusterLine(msgspec.Struct, frozen=True):

@@ -243,7 +243,7 @@ def crashes(directory: Path, names: Sequence[str], *, has_jobs: bool = False) ->
 def snapshot(stage: Stage, path: Path) -> None:
     """Save everything that helps to explain an unhealthy cluster as a JSON file."""
     status = stage.status()
-    found = {"status": msgspec.to_builtins(status), "processlist": {}, "replication": {}, "member": {}}
+    found = {"status": msgspec.to_builtins(status, enc_hook=str), "processlist": {}, "replication": {}, "member": {}}
     for name in stage.sandbox.layout.names:
         member = stage.cluster.inventory.members()[name]
         try:

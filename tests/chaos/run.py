@@ -476,7 +476,9 @@ class _Course:
             behind=dict(self._nemesis.backlogs.done),
             copies=[timeline.since(self._began, text) for text in outcome.copies(history, wall_ahead=self._wall_ahead)],
         )
-        (directory / "result.json").write_bytes(msgspec.json.format(msgspec.json.encode(result), indent=1))
+        (directory / "result.json").write_bytes(
+            msgspec.json.format(msgspec.json.encode(result, enc_hook=str), indent=1)
+        )
         return result
 
     def _vip_counts(self) -> dict[str, int]:

@@ -914,8 +914,8 @@ MUTANTS += [
     Mutant(
         "status: advise a command that is refused",
         "status/catalogue.py",
-        "primary's, so run `raftctl member rebuild {member}`",
-        "primary's, so run `raftctl member rejoin {member}`",
+        """primary's, so run ", REBUILD""",
+        """primary's, so run ", REJOIN""",
         STATUS,
     ),
 ]

@@ -6,6 +6,7 @@ import shlex
 from collections.abc import Iterator, Mapping
 from typing import Final
 
+from raftctl.advice import Advice, Verbatim
 from raftctl.backup.programs import reserve_of
 from raftctl.backup.storage.catalog import Catalog, ForeignRepository
 from raftctl.backup.storage.restic import RESTIC_ADVISED
@@ -65,10 +66,9 @@ def check_work_dir(
     else:
         yield passed(name, "work_dir", room)
     if path := directory.mislabelled:
-        label = (
-            f"semanage fcontext -a -t mysqld_db_t {shlex.quote(f'{path}(/.*)?')} && restorecon -iR {shlex.quote(path)}"
-        )
-        yield warning(name, "work_dir", f"SELinux may forbid mysqld to write to {what}", f"run `{label}`")
+        tree = shlex.quote(f"{path}(/.*)?")
+        fix = f"run `semanage fcontext -a -t mysqld_db_t {tree} && restorecon -iR {shlex.quote(path)}`"
+        yield warning(name, "work_dir", f"SELinux may forbid mysqld to write to {what}", fix)
     if directory.is_exposed:
         text = f"{what} lies within secure_file_priv, so an account with FILE can read every table during a backup"
         yield (failure if is_new else warning)(name, "work_dir", text, "set backup.work_dir to a directory outside it")
@@ -111,14 +111,17 @@ def check_contents(cluster: str, servers: Mapping[str, ServerFacts]) -> Iterator
     """Say what CLONE would leave out of a copy, or fail on."""
     if tables := sorted({table for one in servers.values() if one.tables for table in one.tables.uncopyable}):
         what = f"a backup lacks the rows of tables whose engine raftctl cannot copy, such as {', '.join(tables)}"
-        yield warning(cluster, "backup-rows", what, "ALTER TABLE ... ENGINE=InnoDB")
+        yield warning(cluster, "backup-rows", what, Verbatim("ALTER TABLE ... ENGINE=InnoDB"))
     if any(map(encrypts, servers.values())):
         what = "a backup lacks the keys of encrypted tables, and opens only with the keyring of the member that made it"
         yield warning(cluster, "backup-keys", what, "back up each member's keyring yourself, also after a key rotation")
     if outside := sorted({path for one in servers.values() for path in one.outside_directories}):
         what = f"no base backup can be made while tablespaces are outside the data directory: {', '.join(outside)}"
         yield failure(
-            cluster, "backup-files", what, "move each table: ALTER TABLE ... TABLESPACE=innodb_file_per_table"
+            cluster,
+            "backup-files",
+            what,
+            Advice("move each table: ", Verbatim("ALTER TABLE ... TABLESPACE=innodb_file_per_table")),
         )
 
 

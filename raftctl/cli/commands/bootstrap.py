@@ -13,6 +13,7 @@ import typer
 lazy from rich.text import Text
 
 from raftctl import presence
+from raftctl.advice import Advice
 from raftctl.cli.app import Output
 from raftctl.cli.confirmation import DryRun, Yes, approved, show_plan
 from raftctl.cli.fleet import advising, ask_each, require_all, several
@@ -311,7 +312,7 @@ def _show(findings: list[Finding]) -> None:
     for finding in sorted(findings, key=lambda finding: (list(styles).index(finding.severity), order[finding.host])):
         row(finding.severity, finding.host, finding.check, finding.what)
         if finding.fix:
-            row("", "", "", f"-> {with_selection(finding.fix)}")
+            row("", "", "", Advice("-> ", with_selection(finding.fix)))
 
 
 @with_options

@@ -7,6 +7,7 @@ from typing import Annotated
 
 import typer
 
+from raftctl.advice import Advice
 from raftctl.checksum.limits import LAG_SECONDS, STATEMENT_SECONDS, Limits
 from raftctl.cli.app import Output
 from raftctl.cli.options import Options, members, seconds, with_options
@@ -115,7 +116,7 @@ def _show(report: Report) -> None:
     for one in report.differences:
         render.line(_difference(one, report.source), "red", label=f"{one.member}: ")
     for table, cause in dict.fromkeys((one.table, one.cause.text) for one in report.differences if one.cause):
-        render.line(f"{table}: {cause}", "yellow", label="likely cause: ")
+        render.line(Advice(f"{table}: ", cause), "yellow", label="likely cause: ")
     for label, style, gaps in (("unsettled: ", "yellow", report.unsettled), ("skipped: ", "cyan", report.skipped)):
         for gap in gaps:
             place = ", ".join(str(part) for part in (gap.member, gap.table, gap.range) if part)

@@ -11,6 +11,7 @@ from typing import Annotated
 import typer
 lazy import msgspec
 
+from raftctl.advice import Advice, Verbatim
 from raftctl.cli.app import App, Output
 from raftctl.cli.commands import maintenance
 from raftctl.cli.commands.bootstrap import show_findings
@@ -157,7 +158,11 @@ def remove(options: Options, name: Name, dry_run: DryRun = False, yes: Yes = Fal
     note = f"remove {name} from the inventory, or add it again with `raftctl member add {name}`"
     try:
         if retire(request.cluster.inventory, name, warn):
-            note = f"its mysqld refuses applications until you run SET PERSIST offline_mode = OFF there. Now {note}"
+            note = Advice(
+                "its mysqld refuses applications until you run ",
+                Verbatim("SET PERSIST offline_mode = OFF"),
+                f" there. Now {note}",
+            )
         elif request.cluster.inventory.host(name).has_mysql:
             note = f"its mysqld is down, and would serve old rows. Now {note}. If mysqld starts again, {_CLEAN_UP}"
     except RaftctlError as error:  # safe: other controllers ignore a former member, and its mysqld starts read-only

@@ -14,6 +14,7 @@ from typing import Annotated
 
 import typer
 
+from raftctl.advice import Advice, Verbatim
 from raftctl.cli.app import App
 from raftctl.cli.confirmation import parse_settings
 from raftctl.cli.options import Options, with_options
@@ -178,7 +179,9 @@ def _image(driver: Driver, network: Network) -> str:
 
 def _after_up(sandbox: AnySandbox) -> list[str]:
     inventory = shlex.quote(str(sandbox.inventory))
-    text = f"the cluster is healthy: {', '.join(sandbox.layout.names)}. Try: raftctl -i {inventory} status"
+    text: str = Advice(
+        f"the cluster is healthy: {', '.join(sandbox.layout.names)}. Try: ", Verbatim(f"raftctl -i {inventory} status")
+    )
     lines = [text] if sandbox.has_cluster() else _before_bootstrap(sandbox)
     if address := sandbox.layout.cluster_settings.get("vip.address"):
         lines.append(f"the VIP in its inventory is {address}")
@@ -200,8 +203,8 @@ def _before_bootstrap(sandbox: AnySandbox) -> list[str]:
     return [
         f"the servers run, without raftctl: {', '.join(f'{m.name} ({m.address}:{m.mysql_port})' for m in servers)}",
         f"log in as root, without a password: {shlex.join(login)}",
-        f"check them: raftctl -i {inventory} doctor",
-        f"set the cluster up: raftctl -i {inventory} bootstrap",
+        Advice("check them: ", Verbatim(f"raftctl -i {inventory} doctor")),
+        Advice("set the cluster up: ", Verbatim(f"raftctl -i {inventory} bootstrap")),
     ]
 
 

@@ -8,6 +8,7 @@ from typing import Annotated
 
 import typer
 
+from raftctl.advice import Advice, Verbatim
 from raftctl.cli.app import Output
 from raftctl.cli.options import Options, with_options
 from raftctl.cli.views import render
@@ -43,8 +44,11 @@ def web(options: Options, port: Port = 0) -> None:
             typer.echo(server.url)  # never wrapped, and flushed for a program that waits for it
         else:
             render.emit({"url": server.url}, options.output, compact=True)
-        forward = f"ssh -L {server.port}:127.0.0.1:{server.port} THIS_HOST"
+        forward = Verbatim(f"ssh -L {server.port}:127.0.0.1:{server.port} THIS_HOST")
         with contextlib.suppress(KeyboardInterrupt):
-            render.line(f"Open this address in a browser. From another machine, first run: {forward}", file=sys.stderr)
+            render.line(
+                Advice("Open this address in a browser. From another machine, first run: ", forward),
+                file=sys.stderr,
+            )
             render.line("Ctrl-C ends the page.", file=sys.stderr)
             server.serve_forever()

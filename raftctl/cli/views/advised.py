@@ -1,7 +1,9 @@
-"""Make the commands that raftctl advises ready to paste.
+"""Make the commands that raftctl advises ready to paste: on one line, and with the user's -i and -c.
 
-Texts name a command in backticks, without common options: a controller cannot know them. Without the user's -i and -c,
-a pasted command would fail, or work on another cluster."""
+Without these options, a pasted command would fail, or work on another cluster. A controller cannot know them.
+
+An `Advice` knows its commands and its SQL. The hints of errors and other plain strings mark a command with backticks
+instead, which is easier to read in the source. Only this module reads that markup, and it decides nothing."""
 
 from __future__ import annotations
 
@@ -12,22 +14,12 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-# "where you ran `raftctl bootstrap`" names a command, but does not advise it.
-_COMMAND: Final = re.compile(r"(?<=`)(?<!\bran `)raftctl [^`]+(?=`)|(?<=Run: )raftctl [^`]+$")
-_NEEDS_NO_OPTIONS: Final = re.compile(r"^raftctl (sandbox|controller)\b| (--help|-i|-c)( |$)")
+from raftctl.advice import Advice, Command, Verbatim, joined, pieces
 
-# Without backticks, a command reaches to the end of the text after "Run:", and else to where the sentence goes on.
-_SQL_VERB: Final = (
-    "ALTER|ANALYZE|CALL|CHANGE|CREATE|DELETE|DROP|FLUSH|GRANT|INSERT|INSTALL|KILL|OPTIMIZE|PURGE|RENAME|REPAIR|RESET|"
-    "REVOKE|SELECT|SET|SHOW|START|STOP|TRUNCATE|UNINSTALL|UNLOCK|UPDATE|XA"
-)
-_SQL_WORD: Final = r"(?:'[^']*'|`[^`]*`|\.\.\.(?= [A-Z]{2})|(?!\.(?: |$))\S)+"
-_SQL_NAME: Final = rf"(?:GLOBAL|PERSIST|PLUGIN|USER|TABLE|DATABASE|EVENT|FROM|ON|TO|=) (?!there\b|on\b){_SQL_WORD}"
-_SQL: Final = rf"\b(?:{_SQL_VERB})(?: (?:{_SQL_NAME}|(?![A-Z]?[a-z]+[,.;:)]*(?: |$)){_SQL_WORD}))+"
-_PROGRAM: Final = "apt-get|chmod|chown|dnf|journalctl|restorecon|rm|semanage|setsebool|systemctl"
-_SHELL: Final = rf"(?<![\w/-])(?:{_PROGRAM}|ssh(?= -)) (?:'[^']*'|(?![.,;] ).)+"
-_TO_PASTE: Final = re.compile(rf"`[^`]*`|(?:(?<=[Rr]un: )|Example: ).+|{_SQL}|{_SHELL}")
-_WORD: Final = re.compile(rf"(?:{_TO_PASTE.pattern}|\S)+")
+_MARKED: Final = re.compile(r"`[^`]*`")
+# "where you ran `raftctl bootstrap`" names a command, but does not advise it.
+_MARKED_COMMAND: Final = re.compile(r"(?<!\bran )`raftctl ([^`]+)`")
+_NEEDS_NO_OPTIONS: Final = re.compile(r"^(sandbox|controller)\b|(^| )(--help|-i|-c)( |$)")
 
 _selection: list[str] = []
 
@@ -48,13 +40,23 @@ def selecting(inventory: Path | None, cluster: str | None) -> Iterator[None]:
         _selection[:] = before
 
 
+def selection() -> str:
+    """Return the user's -i and -c, as the end of a command."""
+    return f" {shlex.join(_selection)}" if _selection else ""
+
+
 def with_selection(text: str) -> str:
     """Add the user's -i and -c to each raftctl command in `text`."""
 
-    def complete(command: re.Match[str]) -> str:
-        return command[0] if _NEEDS_NO_OPTIONS.search(command[0]) else f"{command[0]} {shlex.join(_selection)}"
+    def command(words: str) -> Command:
+        return Command(words if _NEEDS_NO_OPTIONS.search(words) else words + selection())
 
-    return _COMMAND.sub(complete, text) if _selection else text
+    def completed(piece: str) -> str:
+        if isinstance(piece, Advice):
+            return command(piece.words) if isinstance(piece, Command) else piece
+        return _MARKED_COMMAND.sub(lambda marked: command(marked[1]), piece)
+
+    return Advice(*map(completed, pieces(text))) if _selection else text
 
 
 def with_clusters(text: str, clusters: str) -> str:
@@ -63,21 +65,36 @@ def with_clusters(text: str, clusters: str) -> str:
         return with_selection(text)
 
 
+def _commands(text: str) -> Iterator[tuple[int, int]]:
+    """Yield the start and the end of all that must stay on one line."""
+    at = 0
+    for piece in pieces(text):
+        spans = [(0, len(piece))] if isinstance(piece, Advice) else [one.span() for one in _MARKED.finditer(piece)]
+        yield from ((at + start, at + end) for start, end in spans)
+        at += len(piece)
+
+
 def has_command(text: str) -> bool:
-    return ": raftctl " in text or _TO_PASTE.search(text) is not None
+    return any(_commands(text))
 
 
 def before_command(text: str, at: int) -> int:
     """Return `at`, or the start of the command that a cut there would split."""
-    return next((one.start() for one in _TO_PASTE.finditer(text) if 0 < one.start() < at < one.end()), at)
+    return next((start for start, end in _commands(text) if 0 < start < at < end), at)
 
 
 def wrapped(text: str, width: int) -> list[str]:
-    """Break `text` into lines of `width` characters, but never inside a command: its line may be longer."""
-    lines: list[str] = []
-    for word in _WORD.findall(text):
-        if lines and len(lines[-1]) + 1 + len(word) <= width:
-            lines[-1] += f" {word}"
+    """Break `text` into lines of `width` characters, but never inside a command: its line may be longer.
+
+    The lines keep their commands whole if they are wrapped again."""
+    without_gaps = str(text)
+    for start, end in _commands(text):
+        without_gaps = without_gaps[:start] + "_" * (end - start) + without_gaps[end:]
+    lines: list[list[str]] = []
+    for found in re.finditer(r"\S+", without_gaps):
+        word = Verbatim(text[found.start() : found.end()])
+        if lines and len(" ".join([*lines[-1], word])) <= width:
+            lines[-1].append(word)
         else:
-            lines.append(word)
-    return lines
+            lines.append([word])
+    return [joined(" ", words) for words in lines]

@@ -7,6 +7,7 @@ import sys
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
+from raftctl.advice import Advice, Verbatim
 from raftctl.backup.restoring.restore_point import Plan
 from raftctl.backup.restoring.search import Found, Listing, Match, rows_of
 from raftctl.backup.storage.catalog import timestamp
@@ -15,7 +16,7 @@ from raftctl.cli.app import Output
 from raftctl.cli.options import Options
 from raftctl.cli.this_machine import client_command, own_command
 from raftctl.cli.times import local_time
-from raftctl.cli.views import render
+from raftctl.cli.views import advised, render
 from raftctl.cli.views.render import Cell, Column
 from raftctl.client.wording import count, verified_text
 from raftctl.inventory.model import ClusterInventory, ConnectionType, InventoryHost
@@ -174,8 +175,10 @@ def show_found(found: Found, options: Options, *, history: str, source: str = ""
     directory = f"/var/tmp/before-{last.gtid[:8]}-{last.gtid.rpartition(':')[2]}"  # noqa: S108 (only a suggestion)
     rows = f" ({count(last.rows, 'row')})" if last.rows else ""
     render.line(f"\nTo get the data from just before {local_time(last.time, 'seconds')}, {last.summary}{rows}")
-    render.line(f"  on a server beside the cluster. Run: raftctl restore --before-gtid {point} --into {directory}")
-    render.line(f"  in the whole cluster, without all later writes. Run: raftctl restore --before-gtid {point}")
+    beside = Verbatim(f"raftctl restore --before-gtid {point} --into {directory}{advised.selection()}")
+    whole = Verbatim(f"raftctl restore --before-gtid {point}{advised.selection()}")
+    render.line(Advice("  on a server beside the cluster. Run: ", beside))
+    render.line(Advice("  in the whole cluster, without all later writes. Run: ", whole))
 
 
 def not_searched(found: Found, *, is_complete: bool) -> Iterator[str]:

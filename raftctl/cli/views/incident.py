@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 
+from raftctl.advice import Advice
 from raftctl.cli.views.advised import with_selection, wrapped
 from raftctl.client import wording
 from raftctl.status.advice import Problem, problems
@@ -33,7 +34,7 @@ class Paragraph(NamedTuple):
         if self.lines_max is None or len(lines) <= self.lines_max:
             return lines
         *whole, last = lines[: self.lines_max]
-        return [*whole, f"{wrapped(last, width - 4)[0]} ..."]
+        return [*whole, Advice(wrapped(last, width - 4)[0], " ...")]
 
     @property
     def height(self) -> int:
@@ -68,7 +69,7 @@ def _causes(problem: Problem, status: ClusterStatus, lines_max: int) -> Iterator
     alike, style = list(by_text.values()), "red" if problem.is_critical else "yellow"
     for issues in alike[:_CAUSES_MAX]:
         names = ", ".join(issue.member or status.cluster for issue in issues)
-        text = f"{names} ({issues[0].code}): {issues[0].text}"
+        text = Advice(f"{names} ({issues[0].code}): ", issues[0].text)
         yield Paragraph("cause:", text, None if problem.is_told_by_cause else lines_max, style)
     yield Paragraph("cause:", _named(issue for issues in alike[_CAUSES_MAX:] for issue in issues), 1, style)
 

@@ -117,6 +117,11 @@ def emit(value: object, output: Output, *, compact: bool = False) -> None:
     sys.stdout.flush()
 
 
+def as_text(text: str, style: str = "") -> Text:
+    """Return a line that is not wrapped if it has a command. Rich keeps only the words of an `Advice`."""
+    return Text(text, style, no_wrap=True, overflow="ignore") if has_command(text) else Text(text, style)
+
+
 def table(columns: Sequence[Column], rows: Sequence[Sequence[Cell]], width: int) -> RenderableType:
     """Draw a table without lines, with the columns that fit into `width`."""
     widths = [_width(column, [row[at].text for row in rows]) for at, column in enumerate(columns)]
@@ -186,7 +191,7 @@ def line(text: str, style: str = "", *, label: str = "", file: TextIO | None = N
     gets word wrap, unless the line has a command: a line break would be pasted with it."""
     file, text = file or sys.stdout, with_selection(text)
     shown = Text.assemble((label, style), text) if label else Text(text, style)
-    console(file).print(shown, soft_wrap=not (wraps and file.isatty()))
+    console(file).print(shown, soft_wrap=has_command(text) or not (wraps and file.isatty()))
 
 
 def result(lines: Sequence[str], value: object, output: Output) -> None:

@@ -9,9 +9,10 @@ from rich.console import Group, RenderableType
 from rich.text import Text
 from rich.tree import Tree
 
+from raftctl.advice import Advice, joined
 from raftctl.cli.views import incident
 from raftctl.cli.views.advised import has_command, with_clusters, with_selection, wrapped
-from raftctl.cli.views.render import Cell, Column, table
+from raftctl.cli.views.render import Cell, Column, as_text, table
 from raftctl.client import wording
 from raftctl.client.wording import count
 from raftctl.cluster.state import Engine
@@ -122,7 +123,7 @@ def _in_brief(status: ClusterStatus, width: int, *, tree: bool) -> RenderableTyp
         members = []
     told = []
     for paragraph in incident.paragraphs(status, room):
-        lines = wrapped(" ".join(paragraph.lines()), width - incident.LABEL_COLUMNS)
+        lines = wrapped(joined(" ", paragraph.lines()), width - incident.LABEL_COLUMNS)
         text = paragraph.label.ljust(incident.LABEL_COLUMNS) + f"\n{' ' * incident.LABEL_COLUMNS}".join(lines)
         told.append(Text(text, paragraph.style, overflow="ignore"))
     return Group(summary, Text(""), *told, *members, end)
@@ -138,19 +139,19 @@ def _in_full(status: ClusterStatus, width: int, *, tree: bool, wide: bool) -> Re
     issues: list[RenderableType] = []
     for problem in problems(status):
         for issue in problem.issues:
-            text = f"{issue.member or status.cluster}: {issue.text} ({issue.code})"
+            text = Advice(f"{issue.member or status.cluster}: ", issue.text, f" ({issue.code})")
             lead = "  - " if issue in problem.consequences else ""
             issues.append(prose(text, "red" if problem.is_critical else "yellow", lead))
         if problem.advice:
             issues.append(prose(problem.advice, lead="  -> "))
     members = _tree(status) if tree else _table(status, width, wide=wide)
-    saved = [Text(text, "dim") for text in wording.kept_data(status)]
+    saved = [as_text(text, "dim") for text in wording.kept_data(status)]
     outsiders = [
         Text(f"{one.member}: {one} reads its binary log, and is not a member", "dim")
         for one in status.outsiders
         if not (one.acknowledges and any(issue.code is IssueCode.OUTSIDER_ACKNOWLEDGES for issue in status.issues))
     ]
-    notices = [Text(text) for text in (*wording.catch_ups(status), *wording.notices(status))]
+    notices = [as_text(text) for text in (*wording.catch_ups(status), *wording.notices(status))]
     notices += [prose(text) for text in (*wording.needed_zones(status), *wording.without_zone(status))]
     unfinished = (*wording.drains(status), *wording.mixed_versions(status), *wording.pending_restarts(status))
     pending = [prose(text, "yellow") for text in (*unfinished, *wording.unapplied(status.inventory_differs))]

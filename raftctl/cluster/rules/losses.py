@@ -9,6 +9,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from raftctl.advice import Command
 from raftctl.cluster import commands as c
 from raftctl.cluster.commands import Rejection
 from raftctl.cluster.gtid import GTIDSet
@@ -18,7 +19,7 @@ from raftctl.cluster.state import (
     Phase,
 )
 
-FLAG: Final = "raftctl failover --accept-data-loss"
+FLAG: Final = Command("failover --accept-data-loss")
 LOSSES_MAX: Final = 100
 KEPT_BYTES_MAX: Final = 256 << 10  # of all but the last loss. Beyond that, the older ones count as having kept nothing
 

@@ -16,8 +16,7 @@ from msgspec.structs import replace
 
 from raftctl.cluster.rules.access import author
 from raftctl.cluster.state import Credential, Member
-from raftctl.escaping import printable
-from raftctl.status.catalogue import without_commands
+from raftctl.escaping import printable, without_backticks
 from raftctl.tls import ADMINISTRATOR, Subject
 
 REASON_LENGTH_MAX: Final = 500
@@ -117,10 +116,10 @@ def caller(
 def signed(body: Any, credential: Credential) -> Any:
     """Return an operator's request as it may enter the log. Raises ValueError.
 
-    Hooks read `by`, so it comes from the certificate. Problems quote a reason, and the terminal and the
-    page offer the commands in a problem as raftctl's advice. So a reason loses what marks a command."""
+    Hooks read `by`, so it comes from the certificate. An administrator reads the reason among raftctl's
+    own advice, so it loses the backticks that mark a command."""
     if reason := getattr(body, "reason", ""):
-        reason = without_commands(printable(" ".join(reason.split())))
+        reason = without_backticks(printable(" ".join(reason.split())))
         if len(reason) > REASON_LENGTH_MAX:
             raise ValueError(f"an operator's reason may have at most {REASON_LENGTH_MAX} characters")
         body = replace(body, reason=reason)

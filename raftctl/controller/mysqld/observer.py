@@ -10,6 +10,7 @@ from typing import Final
 
 import msgspec
 
+from raftctl.advice import Advice, Command
 from raftctl.errors import MySQLError
 from raftctl.hosts.held_process import is_dying
 from raftctl.mysql.connection.client import Connection, Endpoint, connect, connect_aside, listener_of
@@ -115,8 +116,9 @@ class Observer:
         except MySQLError as error:
             # mysqld runs, but it refused the login or a query. A person must repair that.
             self._silent_since = None
-            fix = "; `raftctl bootstrap` repairs raftctl's account" if isinstance(error, AccessDenied) else ""
-            return ProbeResult(self._session, state=MySQLState.UNKNOWN, error=f"{error}{fix}")
+            fix = Advice("; ", Command("bootstrap"), " repairs raftctl's account")
+            text = Advice(str(error), fix) if isinstance(error, AccessDenied) else str(error)
+            return ProbeResult(self._session, state=MySQLState.UNKNOWN, error=text)
         self._silent_since, self._is_aside = None, True
         return ProbeResult(self._session, observation=seen)
 

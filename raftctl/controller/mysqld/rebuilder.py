@@ -19,6 +19,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from raftctl.advice import Advice, Verbatim
 from raftctl.cluster.commands import CancelRebuild
 from raftctl.cluster.events import Event
 from raftctl.cluster.gtid import GTIDSet
@@ -53,6 +54,7 @@ from raftctl.planner.local.memory import ProbeResult
 from raftctl.planner.local.waiting import Job
 from raftctl.planner.members.donors import near_donor, neighbours
 from raftctl.planner.members.rebuilds import channels_in_the_way, may_cancel_itself
+from raftctl.planner.refusal import REBUILD
 from raftctl.planner.semi_sync.sync_set import GONE_SECONDS
 from raftctl.reports.facts import MySQLState
 from raftctl.reports.observation import OtherChannel
@@ -341,7 +343,9 @@ class Rebuilder:
         except (MySQLError, HostError, OSError) as error:
             if goes_on := isinstance(error, StatementTimeout) and self.clone_watch.outlives_its_session():
                 return
-            failure = f"CLONE from {self.clone_watch.donor}: {error}"
+            failure = Advice(
+                f"CLONE from {self.clone_watch.donor}: ", error.what if isinstance(error, OnlyCopy) else str(error)
+            )
             writes_wait = self._writes_wait()
             self.clone_watch.lost(failure, self.context.clock(), is_queued=is_donor_busy(error))
             self.clone_watch.failed(self.context.clock(), is_queued=is_donor_busy(error), writes_wait=writes_wait)
@@ -349,7 +353,8 @@ class Rebuilder:
             if isinstance(error, MySQLError) and error.code == _NO_ROOM:
                 with contextlib.suppress(OSError):
                     if removal := await self._make_room():
-                        failure += f". Free some space, or move the kept data to another disk, and run here: {removal}"
+                        fix = ". Free some space, or move the kept data to another disk, and run here: "
+                        failure = Advice(failure, fix, Verbatim(removal))
             if isinstance(error, NotVerified):
                 # The applier cannot be stopped, so kill mysqld. It then starts with the applier off until the rebuild.
                 await self.end_mysqld()
@@ -411,8 +416,10 @@ class Rebuilder:
         """Raise OnlyCopy if the rebuild must wait for a person, because it would delete these channels."""
         if channels and not self._is_accepted() and self._can_wait():
             names = ", ".join(repr(one.name) for one in channels)
-            fix = f"Remove them, or run `raftctl member rebuild {self.context.me}`"
-            raise OnlyCopy(f"the rebuild would delete the replication channels {names} and their relay logs. {fix}")
+            fix = Advice("Remove them, or run ", REBUILD.about(self.context.me))
+            raise OnlyCopy(
+                Advice(f"the rebuild would delete the replication channels {names} and their relay logs. ", fix)
+            )
 
     def _is_accepted(self) -> bool:
         """Whether an earlier CLONE, or a person, has given the present data up."""
@@ -494,8 +501,10 @@ class Rebuilder:
         """A copy of `what` has failed. Raise OnlyCopy if the rebuild `must_wait` for it, else tell the history."""
         me = self.context.me
         if must_wait:
-            fix = f"Free some space. To erase that instead, run `raftctl member rebuild {me}`"
-            raise OnlyCopy(f"{me} may have the only copy of {what}, and cannot keep it: {error}. {fix}") from None
+            fix = Advice("Free some space. To erase that instead, run ", REBUILD.about(me))
+            raise OnlyCopy(
+                Advice(f"{me} may have the only copy of {what}, and cannot keep it: {error}. ", fix)
+            ) from None
         self.context.history.add(Event.DATA_NOT_KEPT, f"the rebuild may erase {what}: {error}", epoch=epoch)
 
     async def _was_written(self, alone: GTIDSet) -> bool:

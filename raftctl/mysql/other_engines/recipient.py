@@ -86,7 +86,7 @@ def carry(emptied: Emptied, stage: Stage, connect: Callable[[], Connection], *, 
             # A primary that an earlier release has copied may have no file of a table, and so no row to wait for.
             offered = [file.name for file in listed.files]
             if crashed := [table for table in locked.broken if not missing_files.lacks_file(table, offered)]:
-                raise MySQLError(f"the primary cannot open {crashed[0]}. Run REPAIR TABLE there")
+                raise MySQLError(f"the primary cannot open {crashed[0]}. Run `REPAIR TABLE` there")
             stage.update(locked, ask, seconds=seconds)
             _reach_lock(conn, locked, ask, seconds=2 * lag)
             tables.require_free(conn, carried)

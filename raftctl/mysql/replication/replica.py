@@ -9,6 +9,7 @@ import contextlib
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
+from raftctl.advice import Advice, Verbatim
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection.client import Connection, Row
@@ -156,7 +157,10 @@ def _go_direct(conn: Connection, source: tuple[str, int], *, timeout: float) -> 
         raise NotApplied(
             f"{conn.endpoint}: MySQL would delete the relay log, because the applier has stopped: "
             + _applier_error(conn),
-            hint="fix what stops the applier, and start it. Or give up the relay log with STOP REPLICA; RESET REPLICA",
+            hint=Advice(
+                "fix what stops the applier, and start it. Or give up the relay log with ",
+                Verbatim("STOP REPLICA; RESET REPLICA"),
+            ),
         )
     options = "SOURCE_HOST = %s, SOURCE_PORT = %s, SOURCE_PUBLIC_KEY_PATH = ''"
     erase(conn, clear(NOTHING), f"CHANGE REPLICATION SOURCE TO {options} FOR CHANNEL ''", source, timeout=timeout)

@@ -6,6 +6,7 @@ import contextlib
 import ipaddress
 from typing import Final
 
+from raftctl.advice import Advice, Verbatim
 from raftctl.cluster.authorities import conflict
 from raftctl.cluster.state import Engine, MemberRole
 from raftctl.mysql.requirements.row import REFUSE, REPAIR, RUN_BOOTSTRAP, WARN, Others, Section, Seen, Server
@@ -153,7 +154,7 @@ def _tls(server: Server, _: Others) -> str | None:
     "network",
     violated_if="mysqld's certificate has expired, or `ssl_ca` lacks its issuer",
     why="replicas send their password only to a server that they can verify",
-    fix="renew it or add its issuer to the `ssl_ca` file, then run ALTER INSTANCE RELOAD TLS",
+    fix=Advice("renew it or add its issuer to the `ssl_ca` file, then run ", Verbatim("ALTER INSTANCE RELOAD TLS")),
 )
 def _certificate(server: Server, _: Others) -> str | None:
     if server.facts.verifiable or not server.facts.tls:
@@ -187,8 +188,11 @@ def _joins_verifying_group(server: Server, others: Others) -> bool:
     compares=True,
     violated_if="two data members have different CAs with the same name, as MySQL generates them",
     why="MySQL cannot tell such CAs apart, so the group encrypts its connections but does not verify its members",
-    fix="give all members certificates from one CA (`ssl_ca`, `ssl_cert`, `ssl_key`), and run ALTER INSTANCE RELOAD "
-    "TLS on each. Then restart mysqld on one member at a time",
+    fix=Advice(
+        "give all members certificates from one CA (`ssl_ca`, `ssl_cert`, `ssl_key`), and run ",
+        Verbatim("ALTER INSTANCE RELOAD TLS"),
+        " on each. Then restart mysqld on one member at a time",
+    ),
 )
 def _group_verification(server: Server, others: Others) -> str | None:
     return None if _joins_verifying_group(server, others) else _conflicting_authority(server, others)
@@ -202,8 +206,12 @@ def _group_verification(server: Server, others: Others) -> str | None:
     compares=True,
     violated_if="a new member has such a CA, and the running group verifies its members",
     why="MySQL cannot tell such CAs apart, so the running group would reject this member",
-    fix="give it a certificate from that member's CA, and run ALTER INSTANCE RELOAD TLS. If MySQL generated the "
-    "certificates, copy ca.pem, server-cert.pem and server-key.pem from that member's data directory",
+    fix=Advice(
+        "give it a certificate from that member's CA, and run ",
+        Verbatim("ALTER INSTANCE RELOAD TLS"),
+        ". If MySQL generated the certificates, copy ca.pem, server-cert.pem and server-key.pem from that member's "
+        "data directory",
+    ),
 )
 def _certificate_for_group(server: Server, others: Others) -> str | None:
     return _conflicting_authority(server, others) if _joins_verifying_group(server, others) else None
@@ -220,7 +228,7 @@ def _tls_versions(server: Server) -> set[str]:
     compares=True,
     violated_if="`tls_version` has no value in common with another member's",
     why="CLONE cannot connect between the two",
-    fix="allow the same `tls_version` on all members, then run ALTER INSTANCE RELOAD TLS",
+    fix=Advice("allow the same `tls_version` on all members, then run ", Verbatim("ALTER INSTANCE RELOAD TLS")),
 )
 def _common_tls_version(server: Server, others: Others) -> str | None:
     for other in others.servers:
@@ -249,8 +257,10 @@ def _admin_address(server: Server, _: Others) -> str | None:
     violated_if="raftctl's account does not work yet, and the DBA's account with its active roles cannot grant all of "
     "its privileges",
     why="bootstrap cannot create raftctl's accounts",
-    fix="set mysql.admin_user to an account such as root. A role counts only if it is active at login: "
-    "see SET DEFAULT ROLE",
+    fix=Advice(
+        "set mysql.admin_user to an account such as root. A role counts only if it is active at login: see ",
+        Verbatim("SET DEFAULT ROLE"),
+    ),
 )
 def _dba_privileges(server: Server, _: Others) -> str | None:
     missing = () if server.facts.own_account else server.facts.missing_privileges
@@ -269,7 +279,11 @@ def _anonymous_accounts(server: Server, _: Others) -> Seen | None:
     is_local = server.address in LOOPBACK and not server.is_on("skip_name_resolve")
     allowed = {"", "%"} if is_local else {"", "%", "localhost"}
     accounts = ", ".join(f"''@{host!r}" for host in server.facts.anonymous_hosts if host not in allowed)
-    return Seen(f"the anonymous account {accounts} exists", f"run DROP USER {accounts}") if accounts else None
+    return (
+        Seen(f"the anonymous account {accounts} exists", Advice("run ", Verbatim(f"DROP USER {accounts}")))
+        if accounts
+        else None
+    )
 
 
 @ROWS.row(

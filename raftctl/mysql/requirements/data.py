@@ -5,6 +5,7 @@ from __future__ import annotations
 import posixpath
 from typing import Final
 
+from raftctl.advice import Advice, Verbatim
 from raftctl.cluster.state import Engine
 from raftctl.mysql.observe.server_facts import ServerFacts
 from raftctl.mysql.requirements.row import REFUSE, WARN, Others, Section, Server
@@ -36,7 +37,7 @@ def _unsafe_in_group(server: Server) -> str | None:
     engine=Engine.SEMI_SYNC,
     violated_if="a table uses another engine, such as MyISAM or MyRocks",
     why="a crash can damage them, and leave other rows in them than the binary log has",
-    fix="ALTER TABLE ... ENGINE=InnoDB",
+    fix=Verbatim("ALTER TABLE ... ENGINE=InnoDB"),
 )
 def _innodb_tables(server: Server, _: Others) -> str | None:
     return _not_innodb(server)
@@ -49,7 +50,7 @@ def _innodb_tables(server: Server, _: Others) -> str | None:
     engine=Engine.GROUP,
     violated_if="a server of a new group has a table without InnoDB or without a primary key",
     why="a MySQL group refuses to write to them",
-    fix="ALTER TABLE ... ENGINE=InnoDB, or ADD PRIMARY KEY ...",
+    fix=Advice(Verbatim("ALTER TABLE ... ENGINE=InnoDB"), ", or ADD PRIMARY KEY ..."),
 )
 def _tables_for_group(server: Server, others: Others) -> str | None:
     return _unsafe_in_group(server) if _would_break_writes(server, others) else None
@@ -62,7 +63,7 @@ def _tables_for_group(server: Server, others: Others) -> str | None:
     engine=Engine.GROUP,
     violated_if="a member of a group has such a table",
     why="a MySQL group refuses to write to them",
-    fix="ALTER TABLE ... ENGINE=InnoDB, or ADD PRIMARY KEY ...",
+    fix=Advice(Verbatim("ALTER TABLE ... ENGINE=InnoDB"), ", or ADD PRIMARY KEY ..."),
 )
 def _tables_in_group(server: Server, others: Others) -> str | None:
     return None if _would_break_writes(server, others) else _unsafe_in_group(server)
@@ -130,7 +131,7 @@ def _router_metadata(server: Server, _: Others) -> str | None:
     "data",
     violated_if="XA RECOVER lists a transaction",
     why="they keep their locks on every member, also after a failover or a rebuild",
-    fix="if they stay, end them on the primary with XA COMMIT or XA ROLLBACK",
+    fix=Advice("if they stay, end them on the primary with ", Verbatim("XA COMMIT"), " or ", Verbatim("XA ROLLBACK")),
 )
 def _prepared_xa(server: Server, _: Others) -> str | None:
     return f"prepared XA transactions: {count}" if (count := server.facts.prepared_xa) else None

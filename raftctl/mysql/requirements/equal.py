@@ -10,6 +10,7 @@ import re
 from collections.abc import Callable, Mapping
 from typing import Final
 
+from raftctl.advice import Advice, Verbatim
 from raftctl.cluster.state import Engine, MemberRole
 from raftctl.mysql.replication.existing_setup import LIBRARIES
 from raftctl.mysql.requirements.row import REFUSE, REPAIR, WARN, Others, Section, Seen, Server
@@ -98,8 +99,11 @@ ROWS.row(
     compares=True,
     violated_if="`character_set_server`, `collation_server` or `character_set_filesystem` differs",
     why="CLONE refuses to copy between the two",
-    fix="set the same values: with `raftctl config set mysqld.NAME=VALUE` in a cluster, with SET PERSIST on a server "
-    "that is no member yet. Existing tables do not change",
+    fix=Advice(
+        "set the same values: with `raftctl config set mysqld.NAME=VALUE` in a cluster, with ",
+        Verbatim("SET PERSIST"),
+        " on a server that is no member yet. Existing tables do not change",
+    ),
 )(_equal("character_set_server", "collation_server", "character_set_filesystem"))
 
 ROWS.row(
@@ -171,8 +175,11 @@ _SYSTEM_ZONE: Final = "system_time_zone"
     violated_if="`sql_mode`, `time_zone`, `transaction_isolation`, `autocommit` or `explicit_defaults_for_timestamp` "
     "differs between data members, or `system_time_zone` where `time_zone` is SYSTEM",
     why="applications get other results after a change of primary",
-    fix="set the same value on all data members: with `raftctl config set mysqld.NAME=VALUE` in a cluster, with SET "
-    "PERSIST on a server that is no member yet. Give the hosts one time zone, or set `time_zone`",
+    fix=Advice(
+        "set the same value on all data members: with `raftctl config set mysqld.NAME=VALUE` in a cluster, with ",
+        Verbatim("SET PERSIST"),
+        " on a server that is no member yet. Give the hosts one time zone, or set `time_zone`",
+    ),
     refuses_new=True,
 )
 def _same_session_defaults(server: Server, others: Others) -> str | None:
@@ -232,7 +239,7 @@ def _version_for_seeding(server: Server, others: Others) -> str | None:
     compares=True,
     violated_if="a plugin is active on another member, and its library is not in this server's `plugin_dir`",
     why="CLONE refuses to copy from that member",
-    fix="install the library here, or run UNINSTALL PLUGIN there",
+    fix=Advice("install the library here, or run ", Verbatim("UNINSTALL PLUGIN"), " there"),
 )
 def _donor_plugins(server: Server, others: Others) -> str | None:
     files = server.facts.plugin_files

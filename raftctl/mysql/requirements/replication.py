@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from raftctl.advice import Advice, Verbatim
 from raftctl.cluster.state import Engine, MemberRole
 from raftctl.mysql.observe.running_facts import LOSSY
 from raftctl.mysql.observe.server_facts import REPLICATION_FILTERS, filter_texts
@@ -23,10 +24,14 @@ _BINLOG_SECONDS_MIN: Final = 3600
     "settings",
     violated_if="`gtid_mode` is not ON, and the server has tables or a replication channel",
     why="raftctl needs GTIDs, and turning them on at once would break replicas that it cannot see",
-    fix="turn GTIDs on online. Finish each step on all servers, also on replicas outside the cluster: SET GLOBAL "
-    "enforce_gtid_consistency = WARN, and check the error log; then = ON; SET GLOBAL gtid_mode = OFF_PERMISSIVE; then "
-    "= ON_PERMISSIVE; wait until Ongoing_anonymous_transaction_count is 0 and all replicas have caught up; then = ON. "
-    "Add both settings to the option files",
+    fix=Advice(
+        "turn GTIDs on online. Finish each step on all servers, also on replicas outside the cluster: ",
+        Verbatim("SET GLOBAL enforce_gtid_consistency = WARN"),
+        ", and check the error log; then = ON; ",
+        Verbatim("SET GLOBAL gtid_mode = OFF_PERMISSIVE"),
+        "; then = ON_PERMISSIVE; wait until Ongoing_anonymous_transaction_count is 0 and all replicas have caught up; "
+        "then = ON. Add both settings to the option files",
+    ),
 )
 def _gtids_in_use(server: Server, _: Others) -> str | None:
     facts = server.facts
@@ -41,7 +46,11 @@ def _gtids_in_use(server: Server, _: Others) -> str | None:
     "data",
     violated_if="a named replication channel exists that is not a source's, even a stopped one",
     why="raftctl neither starts nor moves it, and on a replica its transactions are errant",
-    fix="run RESET REPLICA ALL FOR CHANNEL ... If the channel is needed, see `raftctl source add --help`",
+    fix=Advice(
+        "run ",
+        Verbatim("RESET REPLICA ALL FOR CHANNEL ..."),
+        " If the channel is needed, see `raftctl source add --help`",
+    ),
 )
 def _other_channels(server: Server, _: Others) -> str | None:
     named = [channel for channel in server.facts.channels if channel.name]
@@ -56,8 +65,14 @@ def _other_channels(server: Server, _: Others) -> str | None:
     "data",
     violated_if="a data member's channel has a `SOURCE_DELAY`",
     why="it could take over only after that delay, so its controller removes the delay",
-    fix="run STOP REPLICA SQL_THREAD FOR CHANNEL ''; CHANGE REPLICATION SOURCE TO SOURCE_DELAY = 0 FOR CHANNEL ''; "
-    "START REPLICA FOR CHANNEL ''. Or give it `raftctl_role: async`, which keeps a delay",
+    fix=Advice(
+        "run ",
+        Verbatim(
+            "STOP REPLICA SQL_THREAD FOR CHANNEL ''; CHANGE REPLICATION SOURCE TO SOURCE_DELAY = 0 FOR CHANNEL ''; "
+            "START REPLICA FOR CHANNEL ''"
+        ),
+        ". Or give it `raftctl_role: async`, which keeps a delay",
+    ),
 )
 def _delayed_replica(server: Server, _: Others) -> str | None:
     delay = max((channel.delay_seconds for channel in server.facts.channels if not channel.name), default=0)
@@ -70,8 +85,14 @@ def _delayed_replica(server: Server, _: Others) -> str | None:
     "settings",
     violated_if="before bootstrap, a replica has `master_info_repository` or `relay_log_info_repository` = FILE",
     why="a restart does not convert the files of parallel workers, and a failed bootstrap could not restore the source",
-    fix="run STOP REPLICA; SET GLOBAL master_info_repository = 'TABLE', relay_log_info_repository = 'TABLE'; "
-    "START REPLICA FOR CHANNEL '' and for each channel of your own. Remove both options from the option file",
+    fix=Advice(
+        "run ",
+        Verbatim(
+            "STOP REPLICA; SET GLOBAL master_info_repository = 'TABLE', relay_log_info_repository = 'TABLE'; START "
+            "REPLICA FOR CHANNEL ''"
+        ),
+        " and for each channel of your own. Remove both options from the option file",
+    ),
 )
 def _state_in_files(server: Server, _: Others) -> str | None:
     names = [name for name in ("master_info_repository", "relay_log_info_repository") if server.value(name) == "FILE"]
@@ -145,7 +166,7 @@ def _common_filters(server: Server, others: Others) -> str | None:
     "settings",
     violated_if="`init_replica` has a statement other than SET",
     why="it runs at each start of the applier, where a write is an errant transaction and an error stops replication",
-    fix="run SET GLOBAL init_replica = '', and remove it from the option file",
+    fix=Advice("run ", Verbatim("SET GLOBAL init_replica = ''"), ", and remove it from the option file"),
 )
 def _init_replica(server: Server, _: Others) -> str | None:
     statements = [part.strip().upper() for part in server.value("init_replica").split(";") if part.strip()]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from raftctl.advice import Advice, Verbatim
 from raftctl.cluster.state import Engine
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection.version import ServerVersion
@@ -57,7 +58,7 @@ def _galera(server: Server, _: Others) -> str | None:
     engine=Engine.SEMI_SYNC,
     violated_if="Group Replication runs",
     why="the group would choose primaries beside raftctl",
-    fix="set `engine: group` in the inventory, or run STOP GROUP_REPLICATION",
+    fix=Advice("set `engine: group` in the inventory, or run ", Verbatim("STOP GROUP_REPLICATION")),
 )
 def _group_member(server: Server, _: Others) -> str | None:
     return None if server.facts.group is None else "mysqld is a member of a MySQL group"
@@ -155,7 +156,7 @@ def _read_only_transactions(server: Server, _: Others) -> str | None:
     "settings",
     violated_if="the status variable `Innodb_redo_log_enabled` is OFF",
     why="a crash destroys the instance, and CLONE refuses it",
-    fix="run ALTER INSTANCE ENABLE INNODB REDO_LOG",
+    fix=Advice("run ", Verbatim("ALTER INSTANCE ENABLE INNODB REDO_LOG")),
 )
 def _redo_log(server: Server, _: Others) -> str | None:
     return None if server.facts.has_redo_log else "InnoDB's redo log is disabled"
@@ -179,7 +180,7 @@ def _thread_handling(server: Server, _: Others) -> str | None:
     "settings",
     violated_if="`offline_mode` is ON before raftctl manages the server",
     why="somebody has closed this server, and replicas cannot connect to it",
-    fix="run SET GLOBAL offline_mode = OFF, and remove it from the option file",
+    fix=Advice("run ", Verbatim("SET GLOBAL offline_mode = OFF"), ", and remove it from the option file"),
 )
 def _offline_mode(server: Server, _: Others) -> str | None:
     is_fenced = server.is_set_up or server.was_removed or server.facts.own_account
@@ -231,7 +232,11 @@ def _file_io_visible(server: Server, _: Others) -> str | None:
     "settings",
     violated_if="`init_file` is set",
     why="mysqld runs it before it becomes read-only, so a write in it is an errant transaction",
-    fix="if the file writes, begin it with SET sql_log_bin = 0. It must not start replication or change `read_only`",
+    fix=Advice(
+        "if the file writes, begin it with ",
+        Verbatim("SET sql_log_bin = 0"),
+        ". It must not start replication or change `read_only`",
+    ),
 )
 def _init_file(server: Server, _: Others) -> str | None:
     return f"init_file is {file}" if (file := server.value("init_file")) else None

@@ -12,6 +12,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from raftctl.advice import Advice
 from raftctl.cluster.names import RELAXED
 from raftctl.cluster.state import Engine
 from raftctl.mysql.connection.version import MINIMUM
@@ -111,7 +112,7 @@ def is_watched(row: Requirement) -> bool:
 
 
 def described(violation: Violation) -> Violated:
-    return Violated(violation.requirement.name, f"{violation.text}. To fix it: {violation.fix}")
+    return Violated(violation.requirement.name, Advice(f"{violation.text}. To fix it: ", violation.fix))
 
 
 def judge_running(server: Server, others: Others) -> tuple[Violated, ...]:

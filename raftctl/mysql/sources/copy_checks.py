@@ -8,6 +8,7 @@ import dataclasses
 from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
+from raftctl.advice import Advice, Verbatim
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.variables import column, pairs
 from raftctl.mysql.connection.version import ServerVersion
@@ -164,7 +165,11 @@ class CopyCheck:
     def _tables(self) -> None:
         self._refuse(
             self._rows(_TABLES + "ENGINE <> 'InnoDB'"),
-            "a snapshot covers only InnoDB tables, not {}. Run ALTER TABLE ... ENGINE=InnoDB on the source",
+            Advice(
+                "a snapshot covers only InnoDB tables, not {}. Run ",
+                Verbatim("ALTER TABLE ... ENGINE=InnoDB"),
+                " on the source",
+            ),
         )
         self._refuse(
             self._rows(_TABLES + "TABLE_TYPE = 'VIEW' AND TABLE_COMMENT <> 'VIEW'"),
@@ -195,11 +200,10 @@ class CopyCheck:
         self._refuse((row[:2] for row in outward), text, listed(row[2] for row in outward))
         if self._here.has("restrict_fk_on_non_standard_key"):
             keys = {row[:3] for row in unique}
-            self._warn(
-                (row[:2] for row in foreign if row[2] in self._databases and row[2:] not in keys),
-                "a foreign key of {} refers to no unique key. It is copied and works, but a later ALTER TABLE here "
-                "may need SET SESSION restrict_fk_on_non_standard_key = OFF",
-            )
+            if shown := listed(row[:2] for row in foreign if row[2] in self._databases and row[2:] not in keys):
+                text = f"a foreign key of {shown} refers to no unique key. It is copied and works, but "
+                sql = Verbatim("SET SESSION restrict_fk_on_non_standard_key = OFF")
+                self._plan.warnings.append(Advice(text, "a later ALTER TABLE here may need ", sql))
         keyed = {row[:2] for row in unique if row[3] == "PRIMARY"}
         keyless = set(self._rows(_TABLES + "TABLE_TYPE = 'BASE TABLE'")) - keyed
         self._warn(

@@ -10,6 +10,7 @@ import functools
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
+from raftctl.advice import Advice, Verbatim
 from raftctl.mysql.binlog.statements import Name, Statement
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.variables import column, read
@@ -172,7 +173,9 @@ class ProgramCheck:
         """A DBA may close a database of the source by ALTER SCHEMA, which the channel repeats here."""
         for row in catalogue(self._here.conn, _READ_ONLY, self._databases):
             name = quoted(row["SCHEMA_NAME"])
-            self._found.broken.append(f"the database {name} is read-only here. Run ALTER SCHEMA {name} READ ONLY = 0")
+            self._found.broken.append(
+                Advice(f"the database {name} is read-only here. Run ", Verbatim(f"ALTER SCHEMA {name} READ ONLY = 0"))
+            )
 
     def _check_exists(self, user: str, used: Name, privilege: str) -> None:
         """What the source lacks too is an alias, a temporary table, or was broken before the move."""

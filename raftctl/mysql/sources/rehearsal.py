@@ -11,6 +11,7 @@ from typing import Final
 
 import msgspec
 
+from raftctl.advice import Advice, Verbatim
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection.client import Connection, temporarily
 from raftctl.mysql.connection.variables import pairs
@@ -48,9 +49,9 @@ _FIXES: Final = {
     1118: "Shorten its rows on the source, or run `raftctl config set mysqld.innodb_strict_mode=OFF`",
     1418: "Declare it DETERMINISTIC, NO SQL or READS SQL DATA on the source, "
     "or run `raftctl config set mysqld.log_bin_trust_function_creators=ON`",
-    1812: "Run ALTER TABLE ... TABLESPACE innodb_file_per_table on the source",
+    1812: Advice("Run ", Verbatim("ALTER TABLE ... TABLESPACE innodb_file_per_table"), " on the source"),
     3185: "Give each member a keyring, or remove the encryption on the source",
-    3510: "Run ALTER TABLE ... TABLESPACE innodb_file_per_table on the source",
+    3510: Advice("Run ", Verbatim("ALTER TABLE ... TABLESPACE innodb_file_per_table"), " on the source"),
     3750: "Add a primary key on the source, or run `raftctl config set mysqld.sql_require_primary_key=OFF`",
     **dict.fromkeys((3758, 3763, 3770, 3814), _REPLACE_FUNCTION),
     1123: "On the source, write CAST(... AS CHAR) around each argument that is a number",

@@ -9,6 +9,7 @@ import math
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
+from raftctl.advice import Advice, Verbatim, filled
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection.client import Connection, Row
 
@@ -16,7 +17,10 @@ BYTES_PER_HOUR: Final = 10 << 30  # a slow load
 _ADVISED_HOURS_MIN: Final = 24
 _RDS_SETTING: Final = "binlog retention hours"
 # The table needs only SELECT. The procedure needs EXECUTE, which an account may have in its place.
-_RDS_QUERIES: Final = ("SELECT name, value FROM mysql.rds_configuration", "CALL mysql.rds_show_configuration()")
+_RDS_QUERIES: Final = (
+    "SELECT name, value FROM mysql.rds_configuration",
+    Verbatim("CALL mysql.rds_show_configuration()"),
+)
 _HOSTS_WITH_OWN_PERIOD: Final = (".db.ondigitalocean.com", ".aivencloud.com")
 
 
@@ -39,7 +43,9 @@ class Retention(NamedTuple):
 
 
 _HOURS_MAX: Final = {Keeper.RDS: 168, Keeper.AURORA: 2160}
-_SET_ON_RDS: Final = f"Run CALL mysql.rds_set_configuration('{_RDS_SETTING}', {{hours}}) there"
+_SET_ON_RDS: Final = Advice(
+    "Run ", Verbatim(f"CALL mysql.rds_set_configuration('{_RDS_SETTING}', {{hours}})"), " there"
+)
 _ACCELERATED: Final = "Azure ignores binlog_expire_logs_seconds while accelerated logs are on, so see that they are off"
 _HOW_TO_SET: Final = {
     Keeper.MYSQL: "Set binlog_expire_logs_seconds there to {seconds} or more",
@@ -48,9 +54,12 @@ _HOW_TO_SET: Final = {
     Keeper.AZURE: "On Azure, 0 purges them at once. Set the server parameter binlog_expire_logs_seconds to {seconds}. "
     + _ACCELERATED,
 }
-_LOOK_ON_RDS: Final = (
-    f"Run CALL mysql.rds_show_configuration() there as the master user, and look at '{_RDS_SETTING}': NULL means none. "
-    "Or grant SELECT ON mysql.rds_configuration to the source's account"
+_LOOK_ON_RDS: Final = Advice(
+    "Run ",
+    Verbatim("CALL mysql.rds_show_configuration()"),
+    f" there as the master user, and look at '{_RDS_SETTING}': NULL means none. Or grant ",
+    Verbatim("SELECT ON mysql.rds_configuration"),
+    " to the source's account",
 )
 _HOW_TO_LOOK: Final = {
     Keeper.RDS: _LOOK_ON_RDS,
@@ -101,11 +110,13 @@ def judge(found: Retention, copied_bytes: int) -> tuple[list[str], list[str]]:
     needed = max(1.0, copied_bytes / BYTES_PER_HOUR)
     lasts = f"its logs must last until the cluster has caught up, which may take {needed:.0f} h"
     if found.hours is None:
-        return [], [f"raftctl cannot read the source's binary log retention, and {lasts}. {_HOW_TO_LOOK[found.keeper]}"]
+        return [], [
+            Advice(f"raftctl cannot read the source's binary log retention, and {lasts}. ", _HOW_TO_LOOK[found.keeper])
+        ]
     text = f"the source's binary log retention is {found.hours:.4g} h, but {lasts}"
     advised = min(max(_ADVISED_HOURS_MIN, round(3 * needed)), _HOURS_MAX.get(found.keeper, math.inf))
     if found.hours < advised:
-        text += ". " + _HOW_TO_SET[found.keeper].format(hours=advised, seconds=advised * 3600)
+        text = Advice(f"{text}. ", filled(_HOW_TO_SET[found.keeper], hours=str(advised), seconds=str(advised * 3600)))
         return ([text], []) if found.hours < needed else ([], [text])
     if found.hours < needed:
         return [], [f"{text}. The service allows no more, so load a backup if the copy turns out too slow"]

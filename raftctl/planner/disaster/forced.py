@@ -14,6 +14,7 @@ from typing import Final, NamedTuple, Protocol
 
 import msgspec
 
+from raftctl.advice import Advice, Command
 from raftctl.cluster.apply import swapped
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Member, MemberRole, Phase
@@ -550,10 +551,10 @@ def continue_without(state: ClusterState, view: ClusterView, missing: Collection
     is_new = view.listening_seconds < state.settings.silence_deadline
     if is_new or not {*survivors} & {*state.data_members} or any(view.up(state, m) for m in missing):
         return ""
-    return f". If a missing host is permanently lost, run `raftctl force-members {' '.join(survivors)}`"
+    return Advice(". If a missing host is permanently lost, run ", Command(f"force-members {' '.join(survivors)}"))
 
 
 def choose_data(state: ClusterState) -> str:
     """Return a hint for an error message: the user must choose which member's data to keep."""
-    command = f"raftctl force-members {' '.join(state.voting_members)} --to NAME"
-    return f". Choose the member whose data you want to keep: `{command}`"
+    command = Command(f"force-members {' '.join(state.voting_members)} --to NAME")
+    return Advice(". Choose the member whose data you want to keep: ", command)

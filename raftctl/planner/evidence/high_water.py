@@ -10,6 +10,7 @@ from typing import Final
 
 import msgspec
 
+from raftctl.advice import Advice
 from raftctl.cluster.gtid import GTIDSet, Interval
 from raftctl.cluster.rules.losses import FLAG, kept_after
 from raftctl.cluster.state import ClusterState, Phase
@@ -202,7 +203,7 @@ def would_lose(state: ClusterState, view: ClusterView, reports: Collection[Membe
         return None
     primary = state.last_primary
     start = "" if view.up(state, primary) else f" Start {primary} to lose nothing."
-    return Refusal(Reason.WOULD_LOSE_WRITES, f"{what}.{start} To go on without them, run `{FLAG}`", primary)
+    return Refusal(Reason.WOULD_LOSE_WRITES, Advice(f"{what}.{start} To go on without them, run ", FLAG), primary)
 
 
 def accepting_loss(view: ClusterView) -> ClusterView:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import enum
 from typing import Final, NamedTuple
 
+from raftctl.advice import Advice
 from raftctl.cluster.rules.losses import FLAG
 from raftctl.cluster.state import ClusterState
 from raftctl.planner.refusal import Reason, Refusal
@@ -117,8 +118,8 @@ def refuse_promotion(state: ClusterState, report: MemberReport, use: Use, *, acc
         return None
     if not found.can_be_accepted:
         return Refusal(found.reason, found.text, name)
-    way_out = f"Bring {state.last_primary} back to keep these rows. To promote {name} without them, run `{FLAG}`"
-    return Refusal(Reason.WOULD_LOSE_WRITES, f"{found.text}. {way_out}", name)
+    way_out = Advice(f"Bring {state.last_primary} back to keep these rows. To promote {name} without them, run ", FLAG)
+    return Refusal(Reason.WOULD_LOSE_WRITES, Advice(found.text, ". ", way_out), name)
 
 
 def drawback(report: MemberReport) -> int:

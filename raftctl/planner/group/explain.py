@@ -10,6 +10,7 @@ from typing import Final
 
 import msgspec
 
+from raftctl.advice import Advice
 from raftctl.cluster.commands import BeginFailover
 from raftctl.cluster.rules.group import members_needed
 from raftctl.cluster.state import ClusterState
@@ -167,7 +168,7 @@ def _taking_over(
             ["no member is online to take over", *(candidate.text for candidate in candidates if candidate.text)]
         )
     elif refusal := unfit(state, view, primary) or why_not_ready(view.members[primary].report):
-        cause = f"{primary} becomes the primary, but {refusal.text}"
+        cause = Advice(f"{primary} becomes the primary, but ", refusal.text)
     elif failed := [text for m, text in failures_in(state, view, primary).items() if m not in lost]:
         cause = f"{primary} becomes the primary, but {'; '.join(failed)}"
     else:

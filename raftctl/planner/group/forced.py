@@ -6,6 +6,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
+from raftctl.advice import Advice
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.rules.group import needed_reporters
 from raftctl.cluster.state import ClusterState
@@ -86,13 +87,13 @@ def proves_all_acknowledged(state: ClusterState, replicas: Collection[str]) -> b
 
 def explain_missing(state: ClusterState, view: ClusterView, missing: Collection[str]) -> str:
     """Say that the leader waits for the `missing` members, and what to run if they are lost."""
-    return f"{', '.join(missing)} must report first{continue_without(state, view, missing)}"
+    return Advice(f"{', '.join(missing)} must report first", continue_without(state, view, missing))
 
 
 def explain_damaged(state: ClusterState, complete: Collection[str]) -> str:
     """Return advice for the operator when only damaged members have all transactions."""
     names, has = ", ".join(complete), "has" if len(complete) == 1 else "have"
-    return f"only {names} {has} all transactions, but InnoDB reports damaged data there{choose_data(state)}"
+    return Advice(f"only {names} {has} all transactions, but InnoDB reports damaged data there", choose_data(state))
 
 
 def explain_diverged(state: ClusterState, held: Mapping[str, GTIDSet]) -> str:
@@ -108,4 +109,4 @@ def explain_diverged(state: ClusterState, held: Mapping[str, GTIDSet]) -> str:
             parts.append(f"{alone.count()} transactions are only on {name} ({listed})")
     if gone := state.required_gtids - GTIDSet.union_of(held.values()):
         parts.append(f"{gone.count()} acknowledged transactions are missing on all members")
-    return f"no member is known to have all transactions: {'; '.join(parts)}{choose_data(state)}"
+    return Advice(f"no member is known to have all transactions: {'; '.join(parts)}", choose_data(state))

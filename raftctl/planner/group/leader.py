@@ -10,6 +10,7 @@ from typing import Final
 
 import msgspec
 
+from raftctl.advice import Advice
 from raftctl.backoff import doubled
 from raftctl.cluster.commands import (
     AbortSwitchover,
@@ -52,7 +53,7 @@ from raftctl.planner.members.member_changes import keep_members, replace_primary
 from raftctl.planner.members.membership import Membership
 from raftctl.planner.plans import Verdict
 from raftctl.planner.prediction.explanation import work_seconds
-from raftctl.planner.refusal import Reason, Refusal, not_automatic
+from raftctl.planner.refusal import FAILOVER, Reason, Refusal, not_automatic
 from raftctl.planner.view import ANNOUNCED_SECONDS, ClusterView, disk_stall
 from raftctl.reports.facts import MemberReport, MySQLState
 from raftctl.reports.group_view import GroupState, GroupView, lacks_members, needs_others
@@ -199,7 +200,7 @@ def _is_lost(state: ClusterState, view: ClusterView, name: str) -> bool:
 
 def _lost(state: ClusterState, view: ClusterView, groups: Mapping[str, GroupView]) -> Verdict:
     """Decide whether and how to begin a failover when no member of the group can commit."""
-    if refusal := not_automatic(state, "the group is lost", "`raftctl failover`"):
+    if refusal := not_automatic(state, "the group is lost", FAILOVER):
         return Verdict(refusals=(refusal,))
     blocked = [m for m, group in groups.items() if group.state is not GroupState.OFFLINE]
     survivor, lost = last_of_two(state, view, groups)
@@ -212,7 +213,7 @@ def _lost(state: ClusterState, view: ClusterView, groups: Mapping[str, GroupView
             return _wait(Reason.CHANGE_UNDER_WAY, f"the network was interrupted: {lost} may be reachable again soon")
         return Verdict(BeginFailover(based_on=state.version, cause=cause, target=survivor, why=why))
     if missing := silent_members(state, view, groups):
-        return _wait(Reason.NOT_REPORTING, f"no member can commit, and {explain_missing(state, view, missing)}")
+        return _wait(Reason.NOT_REPORTING, Advice("no member can commit, and ", explain_missing(state, view, missing)))
     away = [m for m in state.sync_set if m not in groups]  # their mysqld hangs or is being rebuilt
     why, patience = "all members have left the group", 0.0
     if blocked:
@@ -306,8 +307,8 @@ def _promote_founder(
 
 def _explain_choice(state: ClusterState, report: MemberReport) -> str:
     lacks = f"no whole member has all transactions, and {lacking_rows(state, report)}"
-    otherwise = f". You can give up these transactions instead{choose_data(state)}"
-    return f"{lacks}. To promote {report.member} without these rows, run `{FLAG}`{otherwise}"
+    otherwise = Advice(". You can give up these transactions instead", choose_data(state))
+    return Advice(f"{lacks}. To promote {report.member} without these rows, run ", FLAG, otherwise)
 
 
 def _best_founder(state: ClusterState, view: ClusterView, left: Mapping[str, MemberReport], able: list[str]) -> str:

@@ -11,6 +11,7 @@ from typing import Final
 
 import msgspec
 
+from raftctl.advice import Advice
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.settings.durability import can_do_without_a_replica, may_lower_acks, stand_ins
 from raftctl.cluster.state import ClusterState, Engine, Phase
@@ -551,7 +552,7 @@ class Memory:
 
     def _note(self, probe: ProbeResult, plan: LocalPlan, known: Circumstances) -> str:
         if known.rebuilding and known.note and self._not_rebuilt:
-            return f"{known.note}; the last attempt failed: {self._not_rebuilt}"
+            return Advice(f"{known.note}; the last attempt failed: ", self._not_rebuilt)
         if known.note and probe.state is MySQLState.DOWN:  # how its start goes matters more than its last action
             return known.note
         return self._error(plan) or known.note or plan.note

@@ -10,6 +10,7 @@ from collections.abc import Callable
 
 import msgspec
 
+from raftctl.advice import Advice
 from raftctl.cluster.commands import BeginRebuild, BeginSwitchover
 from raftctl.cluster.settings.zones import rank
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
@@ -21,7 +22,7 @@ from raftctl.planner.members.membership import Membership
 from raftctl.planner.plans import Reshape, Verdict
 from raftctl.planner.primary.handover import hand_over
 from raftctl.planner.primary.switch_back import switch_back
-from raftctl.planner.refusal import Reason, Refusal, drained, not_automatic
+from raftctl.planner.refusal import REBUILD, SWITCHOVER, Reason, Refusal, drained, not_automatic
 from raftctl.planner.view import ClusterView
 
 AGAIN_SECONDS = 30.0  # a switchover because of damaged data waits this long after the last state change
@@ -45,7 +46,7 @@ def keep_members(state: ClusterState, view: ClusterView, rules: Membership) -> V
     refusals = (*waits, *(repairs or ()), *filter(None, [handover]))
     if state.phase is Phase.STEADY and state.primary in state.drains and state.aborted_version:
         # Each further try would interrupt writes again.
-        text = f"{state.primary} is drained, but the switchover from it was aborted: run `raftctl switchover`"
+        text = Advice(f"{state.primary} is drained, but the switchover from it was aborted: run ", SWITCHOVER)
         return Verdict(refusals=(*refusals, Refusal(Reason.DRAINED, text, state.primary)), reshape=reshape)
     if not (refusals or reshape) and isinstance(back := switch_back(state, view, rules), BeginSwitchover):
         return Verdict(back)
@@ -72,7 +73,7 @@ def _repair(
     primary = view.report(state, state.primary)
     if primary and primary.damage:
         why = f"InnoDB of {state.primary} reports damaged data ({primary.damage})"
-        then = f", then `raftctl member rebuild {state.primary}`"
+        then = Advice(", then ", REBUILD.about(state.primary))
         return replace_primary(state, view, rules, Reason.DAMAGED_DATA, why, then=then, pause=AGAIN_SECONDS)
     refusals: list[Refusal] = []
     for name, member in state.members.items():
@@ -102,7 +103,7 @@ def replace_primary(
     If automatic failover is off, the refusal tells the operator to switch over by hand. `then` is added to that advice.
     `pause`: seconds to wait after the last state change, because each failed switchover interrupts clients."""
     name = state.primary
-    if refusal := not_automatic(state, why, f"`raftctl switchover`{then}", name):
+    if refusal := not_automatic(state, why, Advice(SWITCHOVER, then), name):
         return [refusal]
     if view.version_seconds < pause:
         text = f"{why}; a switchover begins when the cluster has not changed for {pause:g} s"

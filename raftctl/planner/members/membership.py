@@ -14,6 +14,7 @@ from typing import Protocol
 
 import msgspec
 
+from raftctl.advice import Advice, Verbatim
 from raftctl.cluster.commands import (
     AcceptRebuild,
     AddMember,
@@ -288,7 +289,9 @@ class Membership:
             return []
         text = f"{name} does not replicate{_note(report.note)}"
         if shows_invalid_certificate(state, name, report.observation.group if report.observation else None):
-            hint = "its mysqld's certificate is invalid: renew it, and run ALTER INSTANCE RELOAD TLS"
+            hint = Advice(
+                "its mysqld's certificate is invalid: renew it, and run ", Verbatim("ALTER INSTANCE RELOAD TLS")
+            )
             return [Refusal(Reason.NOT_REPLICATING, text, name, hint)]
         return [Refusal(Reason.NOT_REPLICATING, text, name, _rebuild_hint(state, view, name))]
 

@@ -12,7 +12,7 @@ import msgspec
 from raftctl.cluster.commands import BeginSwitchover
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.evidence.standing import Standing, standing
-from raftctl.planner.refusal import Reason, Refusal, not_automatic
+from raftctl.planner.refusal import SWITCHOVER, Reason, Refusal, not_automatic
 from raftctl.planner.requests import RequestPlan, plan_stop
 from raftctl.planner.view import ClusterView, Seen
 from raftctl.reports.facts import MemberReport, MySQLState
@@ -26,7 +26,7 @@ def refuse_handover(
     That controller asks this itself first, so that it does not wait for a leader in vain."""
     if member != state.primary:
         return Refusal(Reason.NOT_PRIMARY, f"{member} is not the primary", member)
-    if refusal := not_automatic(state, _why(member), "`raftctl switchover`", member):
+    if refusal := not_automatic(state, _why(member), SWITCHOVER, member):
         return refusal
     staying = [m for m in voters if m != member and m in running]
     if 2 * len(staying) <= len(voters):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from raftctl.advice import Advice, joined
 from raftctl.cluster.commands import Cause
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.rules.losses import FLAG
@@ -119,12 +120,13 @@ def _may_lack_writes(state: ClusterState, view: ClusterView, up: list[MemberRepo
     forgetful = [report.member for report in up if has_forgotten(state, report)]
     trusted = [report for report in up if report.member not in (*forgetful, *state.passive)]
     if forgetful and (len(forgetful) == len(up) or len(trusted) < state.fence_quorum()):
-        text = (
-            f"{', '.join(forgetful)} lost power or data after acknowledging writes, so only {state.primary} surely has "
-            f"all of them. Start {state.primary} to lose nothing. To accept a loss, run `{FLAG}`"
+        text = Advice(
+            f"{', '.join(forgetful)} lost power or data after acknowledging writes, so only {state.primary} "
+            f"surely has all of them. Start {state.primary} to lose nothing. To accept a loss, run ",
+            FLAG,
         )
-        text = f"{', '.join(forgetful)} lost power or data. {loss.text}" if loss else text
-        return Refusal(Reason.PRIMARY_ALONE, text + continue_without(state, view, (state.primary,)))
+        text = Advice(f"{', '.join(forgetful)} lost power or data. ", loss.text) if loss else text
+        return Refusal(Reason.PRIMARY_ALONE, Advice(text, continue_without(state, view, (state.primary,))))
     return loss
 
 
@@ -138,7 +140,7 @@ def _none_can_take_over(state: ClusterState, view: ClusterView, up: list[MemberR
         first = min(refusals, key=lambda refusal: refusal.reason is not Reason.WOULD_LOSE_WRITES)
         is_errant = first.reason is Reason.ERRANT_TRANSACTIONS  # no `failover` accepts these
         way_on = continue_without(state, view, (state.primary,)) if is_errant else ""
-        return Refusal(first.reason, "; ".join(refusal.text for refusal in refusals) + way_on)
+        return Refusal(first.reason, Advice(joined("; ", (refusal.text for refusal in refusals)), way_on))
     if all(map(cannot_apply, up)):
         names = ", ".join(r.member for r in up)
         why = f"{names} cannot apply the received transactions: repair {state.primary}, or see docs/operate/recovery.md"

@@ -9,6 +9,7 @@ from typing import Final
 
 import msgspec
 
+from raftctl.advice import Advice, joined
 from raftctl.cluster.apply import apply
 from raftctl.cluster.commands import BeginFailover, Cause, Promote
 from raftctl.cluster.gtid import GTIDSet
@@ -283,12 +284,12 @@ def _failover(state: ClusterState, view: ClusterView, lost: tuple[str, ...], aft
     if not isinstance(began, BeginFailover):
         refusal = began or Refusal(Reason.NO_TARGET, "a bug in `explain` makes the primary count as healthy")
         unfit = [replica.text for replica in candidates if not replica.eligible and replica.name not in lost]
-        cause = "; ".join([f"no automatic failover: {refusal.text}", *unfit])
+        cause: str = joined("; ", [Advice("no automatic failover: ", refusal.text), *unfit])
         return replace(stops, outcome=(cause,), refusals=(refusal,), cause=cause)
     seconds = state.settings.silence_deadline if state.is_async else state.settings.election_timeout
     silent = f"after {seconds:g} s of silence, or at once if its processes ended, epoch {state.epoch + 1} begins"
     if isinstance(chosen, list):
-        cause = f"nobody could be promoted: {'; '.join(r.text for r in chosen)}"
+        cause = Advice("nobody could be promoted: ", joined("; ", (r.text for r in chosen)))
         return replace(stops, outcome=(silent, cause), refusals=tuple(chosen), cause=cause)
     if why_not_ready(view.members[chosen.target].report):
         # `reconsider_target` replaces a new primary that is slow, if another member has applied everything.

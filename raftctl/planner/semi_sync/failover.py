@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import msgspec
 
+from raftctl.advice import Advice
 from raftctl.cluster.commands import BeginFailover, Cause, Promote, Proof
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.rules.losses import FLAG
@@ -22,7 +23,7 @@ from raftctl.planner.evidence.verdict import Lost, hearing, is_slow
 from raftctl.planner.local.errant_repair import dispensable
 from raftctl.planner.local.stalls import HANGING_SECONDS
 from raftctl.planner.prediction.explanation import why_not_ready, work_seconds
-from raftctl.planner.refusal import Reason, Refusal, not_automatic
+from raftctl.planner.refusal import FAILOVER, Reason, Refusal, not_automatic
 from raftctl.planner.semi_sync.diagnosis import RESTART_SECONDS, cannot_apply, diagnose, infeasible, is_far_behind
 from raftctl.planner.semi_sync.forgetting import has_forgotten, why_forgotten
 from raftctl.planner.semi_sync.recovery import all_acknowledged, recovery_waits, strays
@@ -42,7 +43,7 @@ def consider_failover(state: ClusterState, view: ClusterView) -> BeginFailover |
     diagnosis = diagnose(state, view, state.primary) or _crash_loop(state, view)
     if diagnosis is None:
         return None
-    if refusal := not_automatic(state, diagnosis.why, "`raftctl failover`"):
+    if refusal := not_automatic(state, diagnosis.why, FAILOVER):
         return refusal
     held = infeasible(state, view) or _held_back(state, view, diagnosis)
     if held and held.reason is not Reason.WOULD_LOSE_WRITES and diagnosis.cause is Cause.WRITES_LOST:
@@ -54,10 +55,10 @@ def _with_way_out(state: ClusterState, view: ClusterView, diagnosis: Lost, held:
     """A primary that has lost writes never opens by itself. So say what a person can do if no failover follows."""
     report = view.up(state, state.primary)
     has_required = state.required_gtids <= _executed(report) and not (report and report.incomplete)
-    way_out = f". To go on without them, run `{FLAG}`" if has_required else choose_data(state)
+    way_out = Advice(". To go on without them, run ", FLAG) if has_required else choose_data(state)
     if held.reason is Reason.PRIMARY_ALONE:
-        return Refusal(Reason.NO_TARGET, f"{diagnosis.why}{way_out}", state.primary)
-    return msgspec.structs.replace(held, text=f"{held.text}; {diagnosis.why}{way_out}")
+        return Refusal(Reason.NO_TARGET, Advice(diagnosis.why, way_out), state.primary)
+    return msgspec.structs.replace(held, text=Advice(held.text, f"; {diagnosis.why}", way_out))
 
 
 def _crash_loop(state: ClusterState, view: ClusterView) -> Lost | None:
@@ -134,7 +135,7 @@ def _await_planned_restart(state: ClusterState, view: ClusterView, diagnosis: Lo
     why = (
         f"mysqld of {state.primary} was stopped together with its replicas, and gets {ANNOUNCED_SECONDS:g} s to return"
     )
-    return Refusal(Reason.RESTARTING, f"{why}. `raftctl failover` does not wait", state.primary)
+    return Refusal(Reason.RESTARTING, Advice(f"{why}. ", FAILOVER, " does not wait"), state.primary)
 
 
 def _heard(diagnosis: Lost, hearers: list[str]) -> str:
@@ -526,7 +527,7 @@ def _unfenced(state: ClusterState, view: ClusterView, fenced: dict[str, MemberRe
         return [_until_lease_ends(state)]
     refusals = [Refusal(Reason.TOO_FEW_FENCED, f"too few members are fenced for a safe promotion: {count} so far")]
     if forgotten := why_forgotten(state, fenced.values()):
-        accept = Refusal(Reason.WOULD_LOSE_WRITES, f"to accept that writes may be lost, run `{FLAG}`")
+        accept = Refusal(Reason.WOULD_LOSE_WRITES, Advice("to accept that writes may be lost, run ", FLAG))
         is_enough = len(fenced) >= state.fence_quorum() and view.waited_seconds >= SUCCESSOR_SECONDS
         refusals += [*forgotten, *([would_lose(state, view, fenced.values()) or accept] if is_enough else [])]
     for m in state.sync_set:

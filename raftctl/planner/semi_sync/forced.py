@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
+from raftctl.advice import Advice
 from raftctl.cluster.apply import apply
 from raftctl.cluster.commands import BeginFailover, Cause, Promote
 from raftctl.cluster.state import ClusterState, Phase
@@ -66,9 +67,11 @@ def explain_deadlock(state: ClusterState, view: ClusterView) -> Refusal | None:
         return None
     missing = [m for m in state.sync_set if m not in reports]
     if missing:
-        text = f"no member can be promoted without {' or '.join(missing)}{continue_without(state, view, missing)}"
+        text = Advice(
+            f"no member can be promoted without {' or '.join(missing)}", continue_without(state, view, missing)
+        )
     else:
-        text = f"no single member has all transactions{choose_data(state)}"
+        text = Advice("no single member has all transactions", choose_data(state))
     return Refusal(Reason.NO_TARGET, text)
 
 

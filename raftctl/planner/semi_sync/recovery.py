@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from raftctl.advice import Advice, joined
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.names import FEED_USER
 from raftctl.cluster.rules.losses import FLAG
@@ -46,13 +47,14 @@ def why_no_recovery(state: ClusterState, view: ClusterView) -> Refusal | None:
         text = f"{name} has the last writes, but no other data member can be reached to take them over"
         return Refusal(Reason.TOO_FEW_REPLICAS, text)
     found = [refusal for refusal in refusals if refusal]
-    return Refusal(found[0].reason, "; ".join(refusal.text for refusal in found))
+    return Refusal(found[0].reason, joined("; ", (refusal.text for refusal in found)))
 
 
 def _forgotten(state: ClusterState, name: str) -> Refusal:
-    text = (
-        f"the log on {name} was damaged or deleted, so only {state.last_primary} surely has all acknowledged writes. "
-        f"Start {state.last_primary} to lose nothing. To accept a loss, run `{FLAG}`"
+    text = Advice(
+        f"the log on {name} was damaged or deleted, so only {state.last_primary} surely has all acknowledged "
+        f"writes. Start {state.last_primary} to lose nothing. To accept a loss, run ",
+        FLAG,
     )
     return Refusal(Reason.WOULD_LOSE_WRITES, text, state.last_primary)
 

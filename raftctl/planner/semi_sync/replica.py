@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
+from raftctl.advice import Advice, Command
 from raftctl.cluster.commands import Cause
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.settings.durability import acknowledges_ahead
@@ -451,7 +452,7 @@ def _receive(state: ClusterState, me: str, seen: MySQLObservation, context: Loca
             return LocalPlan(note=f"waits to be admitted by {state.primary}")
         actions.append(do.StartReceiver())
     if state.paused is not None and _was_stopped(channel) and do.StopReceiver() not in actions:
-        return LocalPlan(tuple(actions), note="its applier was stopped, and stays so until `raftctl resume`")
+        return LocalPlan(tuple(actions), note=Advice("its applier was stopped, and stays so until ", Command("resume")))
     note = channel.receiver_error or channel.applier_error
     is_data = state.members[me].role is MemberRole.DATA and me not in state.retiring
     if _is_left_alone(state, me, channel):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
+from raftctl.advice import Advice, Verbatim
 from raftctl.cluster.commands import (
     AbortSwitchover,
     BeginFailover,
@@ -91,7 +92,11 @@ def _feeds_from_outside(state: ClusterState, view: ClusterView) -> Refusal | Non
     if not running:
         return None
     text = f"{state.primary} replicates on the channel {', '.join(running)}, which a switchover does not move"
-    hint = "run STOP REPLICA FOR CHANNEL ... there. For a channel that moves, see `raftctl source add --help`"
+    hint = Advice(
+        "run ",
+        Verbatim("STOP REPLICA FOR CHANNEL ..."),
+        " there. For a channel that moves, see `raftctl source add --help`",
+    )
     return Refusal(Reason.NOT_SUPPORTED, text, state.primary, hint)
 
 

@@ -186,7 +186,7 @@ class LastingWorld(World):
         facts = member_facts(state, raft, controller.memory.report, controller.book, controller.memory, self.now)
         facts = replace(facts, connected=tuple(m for m in self.controllers if m != name and self.connected(name, m)))
         if leader != name:
-            return facts
+            return facts.with_advised()
         view = controller.view()
         return replace(
             facts,
@@ -194,7 +194,7 @@ class LastingWorld(World):
             held_back=tuple(refusal.text for refusal in controller.decide(view).refusals),
             refused=refused_commands(state, view),
             outlook=predict_tolerance(state, view),
-        )
+        ).with_advised()
 
 
 # --- the faults ---------------------------------------------------------------------------------------

@@ -11,6 +11,8 @@ from typing import Any
 import msgspec
 
 from raftctl import __version__
+from raftctl.advice import commands_of
+from raftctl.cluster.codec import from_json, to_json
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole, Phase
 from raftctl.planner.prediction.fault_tolerance import tolerance_of_answers
@@ -24,6 +26,17 @@ from tests.support.builders.settings import some_settings
 
 replace = msgspec.structs.replace
 status_of = partial(build_status, foresee=tolerance_of_answers)
+
+
+def commands_in(text: str) -> set[str]:
+    """Return the words after `raftctl` of each command that the advice has as a value."""
+    return {command.words for command in commands_of(text)}
+
+
+def as_sent(facts: MemberFacts) -> MemberFacts:
+    """Return the answer as it arrives from its controller."""
+    return from_json(to_json(facts.with_advised()), MemberFacts)
+
 
 UUIDS = {
     name: f"{number}" * 8 + "-0000-0000-0000-000000000000"

@@ -16,6 +16,7 @@ from typing import Any
 import pytest
 import typer.main
 
+from raftctl import advice
 from raftctl.cli.main import app
 from raftctl.cli.options import CommandLineError
 from raftctl.cli.views import advised, render
@@ -118,7 +119,7 @@ def test_a_narrow_terminal_gets_no_line_break_inside_a_command(tmp_path: Path) -
 
 def test_word_wrap_keeps_a_command_whole() -> None:
     assert advised.wrapped("a b c (`d  e f`), g h", 3) == ["a b", "c", "(`d  e f`),", "g h"]
-    assert advised.wrapped("a. Run: raftctl b c", 7) == ["a. Run:", "raftctl b c"]
+    assert advised.wrapped(advice.Advice("a. Run: ", advice.Verbatim("raftctl b c")), 7) == ["a. Run:", "raftctl b c"]
 
 
 @pytest.mark.parametrize(
@@ -136,11 +137,23 @@ def test_what_needs_no_selection_gets_none(text: str) -> None:
     assert advised.with_selection(text) == text
 
 
+def is_text(node: ast.AST) -> bool:
+    match node:
+        case ast.Constant(value=str()) | ast.JoinedStr():
+            return True
+        case ast.Call(func=ast.Name(id="Advice" | "Steps" | "Command" | "Verbatim")):
+            return True
+    return False
+
+
 def texts(node: ast.AST) -> Iterator[str]:
-    """Yield all strings of a module but the docstrings, with `{}` in place of each value."""
+    """Yield all strings of a module but the docstrings, with `{}` in place of each value. Advice is one string."""
     match node:
         case ast.Expr(value=ast.Constant()):
             pass
+        case ast.Call(func=ast.Name(id=kind), args=parts) if is_text(node):
+            yield getattr(advice, kind)(*(next(texts(part)) if is_text(part) else "{}" for part in parts))
+            yield from (text for part in parts if not is_text(part) for text in texts(part))
         case ast.Constant(value=str(text)):
             yield text
         case ast.JoinedStr(values=parts):
@@ -191,9 +204,9 @@ def test_every_command_in_a_message_parses_and_keeps_the_selection() -> None:
     found = {
         command: path
         for path in PACKAGE.rglob("*.py")
-        if path.name not in {"advised.py", "board.py"}  # they have patterns of commands
+        if path.name not in {"advised.py", "board.py"} and path != PACKAGE / "advice.py"  # these build any command
         for text in texts(ast.parse(path.read_text()))
-        for command in re.findall(r"(?<=`)raftctl [^`]+(?=`)|(?<=Run: )raftctl .+", text)
+        for command in re.findall(r"(?<=`)raftctl [^`]+(?=`)|^raftctl restore .+", text)
     }
     assert "raftctl member rebuild {}" in found
     advised.remember(Path(SELECTION["inventory"]), SELECTION["cluster"])

@@ -21,6 +21,7 @@ import pytest
 import typer.main
 
 import raftctl
+from raftctl.advice import Advice, Command, pieces
 from raftctl.bootstrap.checks.finding import Finding, Severity
 from raftctl.cli import confirmation
 from raftctl.cli.app import Output, help_page
@@ -47,7 +48,7 @@ each_width = pytest.mark.parametrize("width", WIDTHS)
 COMMAND = re.compile(
     r"`[^`]*`|(?:(?<=Example: )|(?<=[Rr]un: ))(?:raftctl|ssh) .+"
     r"|(?:(?<=[Rr]un )|(?<=see ))[A-Z]{2,} [A-Z].*?(?=\. [A-Z][a-z]|,? (?:and|for|on|there|if|or)\b|$)"
-    r"|^(?:chmod|semanage|rm|apt-get) [^;]+$"
+    r"|^(?:chmod|semanage|rm|apt-get) [^;$]+$"
 )
 ESCAPE = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]")
 
@@ -56,13 +57,22 @@ def commands_in(text: str) -> list[str]:
     return [command for command in COMMAND.findall(text) if " " in command]
 
 
+def with_names(text: str) -> str:
+    def named(piece: str) -> str:
+        return type(piece)(re.sub(r"{\w*}", "db1", piece.words if isinstance(piece, Command) else piece))
+
+    return Advice(*map(named, pieces(text)))
+
+
 def messages() -> list[str]:
     """Return, for each command in the source, the first text that has it."""
     found: dict[str, str] = {}
     for path in sorted(Path(raftctl.__file__).parent.rglob("*.py")):
+        if path.parent.name == "monitoring":
+            continue  # Prometheus and Grafana show these
         for text in texts(ast.parse(path.read_text())):
             if text.isprintable() and text.count("`") % 2 == 0 and "  " not in text and "(?" not in text:
-                filled = re.sub(r"{\w*}", "db1", text)
+                filled = with_names(text)
                 found |= {command: found.get(command, filled) for command in commands_in(filled)}
     return list(dict.fromkeys(found.values()))
 
@@ -130,6 +140,8 @@ VIEWS: dict[str, Callable[[str], object]] = {
     "overview -o wide": in_wide_overview,
     "status --watch": watched,
 }
+# These get mere words, from a controller or a job. So only backticks keep a command whole there.
+OF_MERE_WORDS = {"progress", "history", "explain"}
 
 
 @pytest.fixture(autouse=True)
@@ -139,7 +151,7 @@ def _no_selection() -> None:
 
 def test_the_search_finds_each_kind_of_command() -> None:
     starts = {command.split()[0] for text in MESSAGES for command in commands_in(text)}
-    assert starts >= {"`raftctl", "`journalctl", "SET", "ALTER", "STOP", "semanage", "chmod"}
+    assert starts >= {"`raftctl", "`journalctl", "SET", "ALTER", "STOP", "`semanage", "chmod"}
 
 
 def test_word_wrap_knows_every_command() -> None:
@@ -157,7 +169,7 @@ def test_no_view_breaks_a_command(view: str, width: int, monkeypatch: pytest.Mon
         monkeypatch.setattr(sys, "stdout", terminal)
         monkeypatch.setattr(sys, "stderr", terminal)
         VIEWS[view](text)
-        found += broken(text, terminal.getvalue())
+        found += [one for one in broken(text, terminal.getvalue()) if one[0] == "`" or view not in OF_MERE_WORDS]
     assert found == []
 
 

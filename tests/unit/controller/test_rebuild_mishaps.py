@@ -71,7 +71,11 @@ def rebuilder(tmp_path):
     with ThreadPoolExecutor(2) as threads:
         yield Rebuilder(
             context=context,
-            keeper=mock.Mock(covered=lambda _: NOTHING, was_written=lambda: False),
+            keeper=mock.Mock(
+                covered=lambda _: NOTHING,
+                was_written=lambda: False,
+                **{"clone_needs_room.return_value.removal": "rm -r kept"},
+            ),
             high_water=Held,
             clone_watch=CloneWatch(tmp_path),
             executor=Executor(saved="", left=""),

@@ -8,6 +8,9 @@ from collections.abc import Iterator
 from fnmatch import fnmatchcase
 from pathlib import Path
 
+from raftctl.advice import Command
+from raftctl.planner import refusal
+
 PROJECT = Path(__file__).resolve().parents[3]
 
 NOT_FOLLOWED = {
@@ -19,7 +22,7 @@ NOT_FOLLOWED = {
 
 def advised_in(source: str) -> set[str]:
     """Return the form of each command in the texts, with `*` for what is filled in."""
-    commands = (found for text in _printed(ast.parse(source)) for found in re.findall(r"`raftctl ([^`]+)`", text))
+    commands = (text.words for text in _printed(ast.parse(source)) if isinstance(text, Command))
     return {re.sub(r"\{\w+\}", "*", command) for command in commands}
 
 
@@ -30,6 +33,10 @@ def _printed(node: ast.AST) -> Iterator[str]:
             return
         case ast.Call(func=ast.Name(id="Form"), args=[_, advice, *_]):
             yield from _printed(advice)
+        case ast.Call(func=ast.Name(id="Command"), args=[words]):
+            yield from map(Command, _printed(words))
+        case ast.Name(id=name) if isinstance(shared := getattr(refusal, name, None), Command):
+            yield shared
         case ast.Constant(value=str(text)):
             yield text
         case ast.JoinedStr(values=parts):
@@ -65,7 +72,13 @@ def test_every_advised_command_is_followed_or_has_a_reason() -> None:
 def test_only_printed_commands_count_as_advised() -> None:
     source = """
 '`raftctl in a docstring`'
-Entry(meaning='`raftctl pause`', advice='run `raftctl member ' 'add {member}`', manual='`raftctl bootstrap`')
-Form('`raftctl force-members` has excluded it', f'run `raftctl logs {name}`')
+Entry(meaning='`raftctl pause`', advice=Command('member ' 'add {member}'), manual=Command('bootstrap'))
+Form(Command('force-members'), Advice('run ', Command(f'logs {name}'), ' or ', REBUILD))
 """
-    assert advised_in(source) == {"member add *", "logs *"}
+    assert advised_in(source) == {"member add *", "logs *", "member rebuild *"}
+
+
+def test_status_names_no_command_in_plain_words() -> None:
+    """The leader could not refuse it, and the page would not offer it."""
+    printed = (text for path in PROJECT.glob("raftctl/status/*.py") for text in _printed(ast.parse(path.read_text())))
+    assert [text for text in printed if "`raftctl " in text and not isinstance(text, Command)] == []

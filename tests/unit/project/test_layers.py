@@ -48,7 +48,7 @@ MAY_IMPORT = {
     "migrations": {*_REACH, "runner", "bootstrap", "cluster", "status", "consensus", "raftnode"},
     "sandbox": {*_DECISIONS, *_REACH, "migrations", "bootstrap"},
 }
-_TEXT = {"text_files", "host_port", "durations", "sizes", "escaping"}
+_TEXT = {"text_files", "host_port", "durations", "sizes", "escaping", "advice"}
 EVERYBODY = {"errors", "formats", "secret", "backoff", "waiting", "presence", *_TEXT}
 # The migrations stand above bootstrap. These parts of theirs stand below the readers of stored data, which ask them.
 # Each has the rooms that it imports, and those that import it.

@@ -18,10 +18,11 @@ from raftctl.reports.observation import ReceiverState
 from raftctl.status.build import build_status
 from raftctl.status.evidence import Answer
 from raftctl.status.model import ClusterStatus, Health, IssueCode
-from raftctl.status.steps import AWAY, advice, commands_in
+from raftctl.status.steps import AWAY, advice
 from tests.support.builders.member_facts import (
     UUIDS,
     cluster_state,
+    commands_in,
     cut_off,
     facts,
     gtids,

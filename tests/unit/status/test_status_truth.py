@@ -6,6 +6,7 @@ import re
 
 import pytest
 
+from raftctl.advice import Advice, Command
 from raftctl.cli.views.nagios import Level, judge
 from raftctl.cli.views.status import summary_text
 from raftctl.cluster import commands as c
@@ -23,8 +24,9 @@ from raftctl.status.advice import problems
 from raftctl.status.entry import Case, Topic
 from raftctl.status.headline import Writes, headline
 from raftctl.status.model import IssueCode
-from raftctl.status.steps import IN_THE_CAUSE, commands_in
+from raftctl.status.steps import IN_THE_CAUSE
 from tests.support.builders import member_facts as f
+from tests.support.builders.member_facts import commands_in
 from tests.support.builders.planner_builders import a_promote, a_state, applied
 
 GTID = f"{f.UUIDS['db1']}:101"
@@ -50,7 +52,7 @@ def changed(answers, name, mysql=None, *, seen=None, group=None, note="", wait=N
     if group:
         observation = f.replace(observation, group=f.replace(observation.group, **group))
     answer = f.with_mysql(answers[name], f.replace(mysql, observation=observation, **facts), note=note)
-    return answers | {name: f.replace(answer, wait=wait)}
+    return answers | {name: f.as_sent(f.replace(answer, wait=wait))}
 
 
 def causes(status):
@@ -241,14 +243,14 @@ def test_each_problem_reaches_messages_and_alerts_with_its_severity(code):
 
 
 def test_a_new_data_directory_has_one_step():
-    error = "access denied; `raftctl bootstrap` repairs raftctl's account"
+    error = Advice("access denied; ", Command("bootstrap"), " repairs raftctl's account")
     (problem,) = problems(status_of(changed(SHRUNK, "db3", state=MySQLState.UNKNOWN, error=error, wait=STILL)))
     assert commands_in(problem.advice) == commands_in(problem.causes[0].text) == {"bootstrap"}
 
 
 def test_general_advice_gives_way_to_a_command_that_the_cause_names():
     answers = stopped(f.healthy(), "db3", applier_running=False)
-    answers = changed(answers, "db3", note="its applier was stopped, and stays so until `raftctl resume`")
+    answers = changed(answers, "db3", note=Advice("its applier was stopped, and stays so until ", Command("resume")))
     problem = problems(status_of(answers))[0]
     assert (problem.step, commands_in(problem.causes[0].text)) == (IN_THE_CAUSE, {"resume"})
 

@@ -22,10 +22,10 @@ from raftctl.status.advice import FAILING_OVER, problems
 from raftctl.status.headline import Writes, headline
 from raftctl.status.history import entry_why
 from raftctl.status.model import ClusterStatus, Health, IssueCode, WitnessLogRow
-from raftctl.status.steps import commands_in
 from raftctl.web.summary import figures
 from tests.support.builders.member_facts import (
     cluster_state,
+    commands_in,
     gtids,
     healthy,
     primary_mysqld,

@@ -7,6 +7,7 @@ import re
 
 import pytest
 
+from raftctl.advice import Command, filled
 from raftctl.cli.views.status import _tree
 from raftctl.cluster.state import HistoryEntry, Pause, Phase
 from raftctl.reports.facts import MySQLState
@@ -115,9 +116,8 @@ def commands(found):
 
 
 def test_every_command_of_the_advice_can_be_copied():
-    for text in (one.entry.advice.format(member="db-1.example.com", detail="db2") for one in IssueCode):
+    for text in (filled(one.entry.advice, member="db-1.example.com", detail="db2") for one in IssueCode):
         assert commands(parts(text)) == re.findall("`(raftctl [^`]*)`", text)
-    assert commands(parts("it expires. Run: raftctl rotate certificates")) == ["raftctl rotate certificates"]
 
 
 @pytest.mark.parametrize(
@@ -125,8 +125,7 @@ def test_every_command_of_the_advice_can_be_copied():
     ["status; id", "logs $(id)", "status\nid", "failover --yes", "failover -y", "force-members NAME... --fence"],
 )
 def test_a_command_that_is_unsafe_to_paste_stays_text(command):
-    text = f"run `raftctl {command}`"
-    assert [(part.text, part.is_command) for part in parts(text)] == [(text, False)]
+    assert [(part.text, part.is_command) for part in parts(Command(command))] == [(f"`raftctl {command}`", False)]
 
 
 def test_a_users_text_offers_no_command():

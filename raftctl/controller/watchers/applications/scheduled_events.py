@@ -43,7 +43,7 @@ _LOOK_SECONDS: Final = 0.25  # between two looks whether this member has become 
 _CALL_SECONDS: Final = 5.0
 _SAME_START_SECONDS: Final = 2  # a server's start time is computed from two rounded numbers
 _NAMES_SHOWN: Final = 10
-_HOW_TO_ENABLE: Final = "Run ALTER EVENT ... ENABLE for those that must run"
+_HOW_TO_ENABLE: Final = "Run `ALTER EVENT ... ENABLE` for those that must run"
 
 
 class ScheduledEventsWatch(Watcher):
@@ -231,7 +231,7 @@ class ScheduledEventsWatch(Watcher):
             return
         sql.set_scheduler(conn, on=wanted == "ON")
         if wanted != "ON":
-            self._warn("no event runs, because event_scheduler is OFF. To run them: SET GLOBAL event_scheduler = ON")
+            self._warn("no event runs, because event_scheduler is OFF. To run them: `SET GLOBAL event_scheduler = ON`")
         elif current.scheduler != wanted:
             self._notes.append((Event.EVENTS_ENABLED, "event_scheduler is now ON, as it was on the primary before"))
 

@@ -18,6 +18,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
+from raftctl.advice import Advice, Command
 from raftctl.cluster.events import Event
 from raftctl.cluster.state import CLUSTER_VERSION, Phase
 from raftctl.controller.watchers.base import Session, Watcher
@@ -31,6 +32,7 @@ from raftctl.mysql.other_engines import missing_files, recipient, tables
 from raftctl.mysql.other_engines.recipient import IDEMPOTENT, Behind, BehindUnderLock, Emptied
 from raftctl.mysql.other_engines.stage import Ask, Stage
 from raftctl.mysql.replication import replica
+from raftctl.planner.refusal import REBUILD
 from raftctl.reports.observation import MySQLObservation
 from raftctl.reports.table_files import Answer, Question, Table
 from raftctl.waiting import ANSWER_SECONDS
@@ -160,9 +162,9 @@ class EmptiedWatch(Watcher):
         """Why it is no use to wait for the rows, "" if it is."""
         emptied, primary = self.tables.record.emptied, self._context.reports().get(self._context.log.state.primary)
         if emptied and emptied.why_for_good:
-            return f"{emptied.why_for_good}. Then run `raftctl member rebuild {self._context.me}`"
+            return Advice(f"{emptied.why_for_good}. Then run ", REBUILD.about(self._context.me))
         if primary and primary.knows_version < CLUSTER_VERSION:
-            return "the primary's controller cannot send them. Finish the upgrade with `raftctl bootstrap`"
+            return Advice("the primary's controller cannot send them. Finish the upgrade with ", Command("bootstrap"))
         is_lasting = self._error and self._context.clock() - self._failing_since > PATIENCE_SECONDS
         return f"raftctl keeps trying to fetch them: {self._error}" if is_lasting else ""
 

@@ -15,6 +15,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from raftctl import presence
+from raftctl.advice import Verbatim
 from raftctl.cluster.events import Event
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.rules.maintenance import utc
@@ -295,4 +296,4 @@ def _name(what: str, now: float) -> str:
 
 
 def _removal(path: Path) -> str:
-    return f"rm -r {shlex.quote(str(path))}"
+    return Verbatim(f"rm -r {shlex.quote(str(path))}")

@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from raftctl.advice import Advice, joined
 from raftctl.cluster.events import Event
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
 from raftctl.controller.watchers.base import Session, Watcher
@@ -37,6 +38,7 @@ from raftctl.mysql.requirements.data_record import DataRecord, FilterTracker, sk
 from raftctl.mysql.requirements.row import Others, Server
 from raftctl.mysql.requirements.table import COMPARED, UNFIT, judge_running
 from raftctl.planner.local.memory import Circumstances, ProbeResult
+from raftctl.planner.refusal import REBUILD
 from raftctl.reports.facts import Fitness, PathFailure, Shared, Violated
 from raftctl.reports.observation import MySQLObservation, ReceiverState
 
@@ -187,7 +189,7 @@ class FitnessWatch(Watcher):
         unlogged = [one for one in self._record.uncommon(self._filters()) if one.startswith("binlog")]
         self.fitness = replace(
             self._rows(is_data=me in state.data_members),
-            unfit="; ".join(one.text for one in disabling),
+            unfit=joined("; ", (one.text for one in disabling)),
             unprotected=_unprotected(unlogged) if is_primary else "",
             violations=tuple(one for one in violations if one not in disabling),
             shared=self._share(),
@@ -233,16 +235,18 @@ class FitnessWatch(Watcher):
         self._record = record
 
     def _missing_rows(self, emptied: tuple[str, ...], *, is_data: bool) -> str:
-        record, rebuild = self._record, f"`raftctl member rebuild {self._context.me}`"
+        record, rebuild = self._record, REBUILD.about(self._context.me)
         if (fetcher := self._mysqld.watcher(EmptiedWatch)).lacking:
-            return f"{_emptied(emptied)}: {fetcher.obstacle or 'it is fetching them'}"
+            return Advice(f"{_emptied(emptied)}: ", fetcher.obstacle or "it is fetching them")
         if emptied:
-            return f"{_emptied(emptied)}. Run {rebuild}"
+            return Advice(f"{_emptied(emptied)}. Run ", rebuild)
         if record.skipped:
-            return f"lacks the rows of {record.skipped}, which somebody has added to gtid_purged. Run {rebuild}"
+            return Advice(f"lacks the rows of {record.skipped}, which somebody has added to gtid_purged. Run ", rebuild)
         deliberate = frozenset() if is_data else self._filters()  # an async member may keep what the others remove
         if removed := record.uncommon(set(record.applied_under_common) - deliberate):
-            return f"lacks the rows that {', '.join(removed)} dropped while all data members had it. Run {rebuild}"
+            return Advice(
+                f"lacks the rows that {', '.join(removed)} dropped while all data members had it. Run ", rebuild
+            )
         return ""
 
     def _surveyed(self, clone: str | None) -> Emptied | None:
@@ -253,13 +257,15 @@ class FitnessWatch(Watcher):
     def _filter_violations(self, state: ClusterState) -> Iterator[Violated]:
         me, filters = self._context.me, self._filters()
         own, earlier = self._record.uncommon(filters), self._record.uncommon(self._record.applied_under)
-        rebuild = f"run `raftctl member rebuild {me}`"
+        rebuild = Advice("run ", REBUILD.about(me))
         if own:
-            fix = "remove it, also from the option file" + (f", then {rebuild}" if earlier else "")
-            text = f"it has {', '.join(own)}, so it can have all GTIDs but not all rows. To fix it: {fix}"
+            fix = joined(", then ", ("remove it, also from the option file", rebuild if earlier else ""))
+            text: str = Advice(f"it has {', '.join(own)}, so it can have all GTIDs but not all rows. To fix it: ", fix)
             yield Violated("own-filters", text)
         elif earlier:
-            text = f"it has applied transactions with {', '.join(earlier)}, so it may lack rows. To fix it: {rebuild}"
+            text = Advice(
+                f"it has applied transactions with {', '.join(earlier)}, so it may lack rows. To fix it: ", rebuild
+            )
             yield Violated("own-filters", text)
         if (common := sorted(filters - set(own))) and len(state.data_members) > 1:
             text = (
