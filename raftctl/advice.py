@@ -100,3 +100,10 @@ def restored(text: str, known: Iterable[Command | Verbatim]) -> str:
 
 def _around(words: str, value: Advice) -> Advice:
     return Advice(*[part for between in words.split(value) for part in (value, between)][1:])
+
+
+def encoded(value: object) -> str:
+    """An `enc_hook` for msgspec, which takes no subclass of str by itself."""
+    if isinstance(value, Advice):
+        return str(value)
+    raise NotImplementedError(f"no encoding for {type(value).__name__}")

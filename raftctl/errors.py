@@ -10,9 +10,8 @@ from collections.abc import Iterable
 from raftctl import __version__
 from raftctl.advice import Advice, Command
 
-OR_RECOVER = Advice(
-    "If it is lost, run ", Command("access recover")
-)  # ends a hint to copy the administrator's directory
+# This ends a hint to copy the administrator's directory.
+OR_RECOVER = Advice("If it is lost, run ", Command("access recover"))
 
 
 class RaftctlError(Exception):

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 import msgspec
 
-from raftctl import __version__
+from raftctl import __version__, advice
 from raftctl.errors import LaterFormatError
 
 FORMAT: Final = 2
@@ -22,7 +22,7 @@ def require_readable(document: object, *, name: str) -> None:
 
 def to_stored(value: msgspec.Struct) -> bytes:
     """Return `value` as JSON, with the keys that name its format."""
-    fields: dict[str, Any] = msgspec.to_builtins(value)
+    fields: dict[str, Any] = msgspec.to_builtins(value, enc_hook=advice.encoded)
     return msgspec.json.encode({"format": FORMAT, "written_by": __version__} | fields)
 
 

@@ -10,14 +10,12 @@ from typing import Any
 
 import msgspec
 
-from raftctl.advice import Advice
+from raftctl.advice import encoded
 from raftctl.cluster.gtid import GTIDSet
 
 
 def enc_hook(value: object) -> Any:
-    if isinstance(value, GTIDSet | Advice):
-        return str(value)
-    raise NotImplementedError(f"no encoding for {type(value).__name__}")
+    return str(value) if isinstance(value, GTIDSet) else encoded(value)
 
 
 def dec_hook(kind: type, value: Any) -> Any:

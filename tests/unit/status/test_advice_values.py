@@ -12,6 +12,7 @@ from raftctl.advice import Advice, Command, Steps, Verbatim, filled, pieces, res
 from raftctl.cli.views.advised import wrapped
 from raftctl.cluster.codec import from_json, to_json, to_plain
 from raftctl.cluster.state import Pause
+from raftctl.formats import from_stored, to_stored
 from raftctl.planner.refusal import FAILOVER, REBUILD, not_automatic
 from raftctl.reports.facts import Fitness, MemberFacts, Violated
 from raftctl.reports.router_metadata import Trouble
@@ -116,3 +117,8 @@ def test_values_keep_their_kind_when_they_are_filled_in_restored_or_copied():
 
 def test_a_stray_backtick_does_not_break_the_command_after_it():
     assert wrapped(Advice("a ` b ", FAILOVER), 1) == ["a", "`", "b", "`raftctl failover`"]
+
+
+def test_a_stored_file_takes_advice_as_its_words():
+    stored = to_stored(Fitness(unfit=Advice("run ", FAILOVER)))
+    assert from_stored(stored, Fitness, name="file").unfit == "run `raftctl failover`"
