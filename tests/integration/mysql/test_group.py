@@ -227,7 +227,9 @@ def test_a_complete_outage(mysqld_factory: MySQLFactory, writers: Writers, tmp_p
         applied = GTIDSet.parse(executed(db2))
         assert applied < written == applied | read_view(admin).gtid_received
         log = SimpleNamespace(state=a_state(engine=Engine.GROUP))
-        context: Any = SimpleNamespace(endpoint=admin.endpoint, log=log, directory=tmp_path, cluster_id="c1")
+        context: Any = SimpleNamespace(
+            endpoint=admin.endpoint, log=log, directory=tmp_path, cluster_id="c1", services=None
+        )
         unused: Any = None
         executor = ActionExecutor(
             context, authorities=unused, unsynced=unused, relaxed=unused, spare=list, cloning=unused, kill=unused
