@@ -40,10 +40,10 @@ class LackingRows:
     folds: bool = False
 
     def add(self, tables: Iterable[Table]) -> None:
-        self.names |= {self._stored(Name(table.db, table.name)) for table in tables}
+        self.names |= {self.stored(Name(table.db, table.name)) for table in tables}
 
     def among(self, tables: Iterable[Table]) -> list[Table]:
-        return [table for table in tables if self._stored(Name(table.db, table.name)) in self.names]
+        return [table for table in tables if self.stored(Name(table.db, table.name)) in self.names]
 
     def runs(self, segment: IO[bytes], wanted: GTIDSet) -> Iterable[Run]:
         """Divide the `wanted` transactions, in the order in which to replay them. Raises MalformedEvent and OSError."""
@@ -53,15 +53,15 @@ class LackingRows:
         absent = wanted - GTIDSet.union_of(run.gtids for run in runs)  # the replay reports these
         return [run for run in (Run(absent), *runs) if run.gtids]
 
-    def is_touched(self, segment: IO[bytes], wanted: GTIDSet) -> bool:
-        """Whether one of these transactions is about one of the tables. Raises like `runs`."""
-        return any(self._touched(effect) for _, effect in effects_in(segment, wanted))
+    def is_touched(self, effect: Effect) -> bool:
+        """Whether this transaction is about one of the tables."""
+        return bool(self._touched(effect))
 
     def _divided(self, effects: Iterable[tuple[Interval, Effect]]) -> Iterator[Run]:
         """The forgiven ones go ahead of the others, but never ahead of a statement about their tables."""
         forgiven, strict, has_statement = GTIDCollector(), GTIDCollector(), False
         for gtid, effect in effects:
-            changed = {change.table and self._stored(change.table) for change in effect.changes}
+            changed = {change.table and self.stored(change.table) for change in effect.changes}
             if changed and changed <= self.names:
                 if has_statement:
                     yield from (Run(forgiven.gtids, forgives=True), Run(strict.gtids))
@@ -77,18 +77,18 @@ class LackingRows:
         if not (touched := self._touched(effect)):
             return False
         if effect.mentioned:  # a statement may have copied their rows to any table that it names
-            self.names |= set(map(self._stored, effect.mentioned))
+            self.names |= set(map(self.stored, effect.mentioned))
         elif effect.empties:
             self.names -= touched
         for old, new in effect.new_names:
-            if self._stored(old) in self.names:
-                self.names = (self.names - {self._stored(old)}) | {self._stored(new)}
+            if self.stored(old) in self.names:
+                self.names = (self.names - {self.stored(old)}) | {self.stored(new)}
         return True
 
     def _touched(self, effect: Effect) -> set[Name]:
-        named = {self._stored(name) for name in (*effect.tables, *effect.mentioned)}
+        named = {self.stored(name) for name in (*effect.tables, *effect.mentioned)}
         dropped = {name.schema for name in named if name.name == EVERY_TABLE}
         return (named & self.names) | {name for name in (self.names if dropped else ()) if name.schema in dropped}
 
-    def _stored(self, table: Name) -> Name:
+    def stored(self, table: Name) -> Name:
         return Name(table.schema.lower(), table.name.lower()) if self.folds else table

@@ -33,6 +33,7 @@ from raftctl.mysql.connection import variables
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.watching import work_done
 from raftctl.mysql.observe.files import innodb_bytes
+from raftctl.mysql.other_engines import definitions
 from raftctl.mysql.other_engines.tables import WITH_FILES
 from raftctl.reports.backups import Order, VerificationResult
 from raftctl.waiting import Deadline, Patience, wait_until
@@ -133,12 +134,14 @@ def _whole_copy(
     """Yield a session on a new copy, the options that the copy needs, and the tables whose rows it lacks."""
     for attempt in range(1, _CLONES_MAX + 1):
         aside.create()
+        drops = _drops(site)
         options = _copy(site, link, aside, progress)
+        has_dropped = _drops(site) != drops  # perhaps the last table outside InnoDB
         keep_list(site, aside)
         progress("starting a server on the copy", None)
         with aside.running([*options, copies.WITHOUT_CHANNELS]) as conn:
             copies.forget_source(conn)
-            if not (fresh := other_rows.Fresh.of(conn)).tables:
+            if not ((fresh := other_rows.Fresh.of(conn)).tables or has_dropped):
                 yield conn, options, []
                 return
         try:
@@ -150,6 +153,11 @@ def _whole_copy(
             logger.warning("%s", error)
     with aside.running([*options, copies.WITHOUT_CHANNELS]) as conn:
         yield conn, options, emptied
+
+
+def _drops(site: Site) -> int:
+    with site.connect() as conn:
+        return definitions.drops(conn)
 
 
 def _uncopyable(conn: Connection) -> tuple[str, ...]:

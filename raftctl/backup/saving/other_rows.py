@@ -1,7 +1,8 @@
 """Give a fresh CLONE of this member the rows of its tables outside InnoDB.
 
 The member locks only these tables, for a moment, and their files then belong to the GTIDs that it has executed. The
-copy replays the member's binary log up to these, and takes the files. So it is a plain, consistent data directory."""
+copy replays the member's binary log up to these, and takes the files. So it is a plain, consistent data directory.
+It cannot replay the DDL of these tables (`unatomic_ddl.py`), and takes their definitions instead."""
 
 from __future__ import annotations
 
@@ -12,24 +13,26 @@ from functools import partial
 from typing import IO, Final, NamedTuple
 
 from raftctl.backup.programs import require_room
-from raftctl.backup.restoring.lacking_rows import LackingRows
+from raftctl.backup.restoring.lacking_rows import LackingRows, effects_in
 from raftctl.backup.restoring.replay import options_for, replaying
 from raftctl.backup.restoring.restore import in_its_zone, require_state
 from raftctl.backup.saving import server_settings
+from raftctl.backup.saving.unatomic_ddl import Dictionary, LaterLog
 from raftctl.backup.scratch_server import Progress, ScratchServer
 from raftctl.backup.storage.sealed_file import sealed_file
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import MySQLError, RefusedError
 from raftctl.mysql import copies
 from raftctl.mysql.binlog.segments import copy_from_server
+from raftctl.mysql.binlog.statements import Name
 from raftctl.mysql.connection import variables
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.errors import AccessDenied
 from raftctl.mysql.erasing import NOTHING, clear
 from raftctl.mysql.observe.files import ServerFiles
-from raftctl.mysql.other_engines import tables
+from raftctl.mysql.other_engines import definitions, tables
 from raftctl.mysql.other_engines.donor import Donor
-from raftctl.mysql.other_engines.stage import Ask, Stage
+from raftctl.mysql.other_engines.stage import Ask, Stage, keep_locked
 from raftctl.reports.table_files import Answer, ListFiles, Lock, Question, Table, Unlock
 from raftctl.untrusted_files import UnexpectedFile
 from raftctl.waiting import Deadline
@@ -52,9 +55,9 @@ class Overtaken(RefusedError):
 
 
 class Fresh(NamedTuple):
-    """What a CLONE has made. It needs `carry` if it has `tables` outside InnoDB."""
+    """What a CLONE has made. It needs `carry` if it has `tables` outside InnoDB, or one was just dropped."""
 
-    gtids: GTIDSet
+    dictionary: Dictionary
     tables: tuple[Table, ...]
     lacking: LackingRows
 
@@ -62,7 +65,45 @@ class Fresh(NamedTuple):
     def of(cls, conn: Connection) -> Fresh:
         lacking = LackingRows(folds=copies.folds_names(conn))
         lacking.add(table for table in copies.tables(conn) if table.engine != "InnoDB")
-        return cls(variables.gtid_executed(conn), tables.durable(conn), lacking)
+        names = frozenset(map(lacking.stored, definitions.tables_and_views(conn)))
+        gtids, with_triggers = variables.gtid_executed(conn), definitions.with_triggers(conn)
+        dictionary = Dictionary(gtids, definitions.schemas(conn), names, names - lacking.names, with_triggers)
+        return cls(dictionary, tables.durable(conn), lacking)
+
+
+class _Later:
+    """The member's binary log since the CLONE, as far as it is fetched: `parts`, each with its transactions.
+
+    `is_needed`: one of them is about a table outside InnoDB. `definitions`: under the lock, of the tables with DDL."""
+
+    def __init__(self, connect: Connect, aside: ScratchServer, fresh: Fresh, files: contextlib.ExitStack) -> None:
+        self._connect, self._aside, self._fresh, self._files = connect, aside, fresh, files
+        self.gtids, self.log = fresh.dictionary.gtids, LaterLog(fresh.dictionary, fresh.lacking.stored)
+        self.parts: list[tuple[IO[bytes], GTIDSet]] = []
+        self.is_needed = False
+        self.definitions: dict[Name, str] = {}
+
+    def fetch(self, goal: GTIDSet) -> None:
+        for file, gtids in _logs_between(self._connect, self.gtids, goal, self._aside, self._files):
+            self.parts.append((file, gtids))
+            self.gtids |= gtids
+            for gtid, effect in effects_in(file, gtids):
+                self.log.add(gtid, effect)
+                self.is_needed |= self._fresh.lacking.is_touched(effect)
+        self.is_needed |= self.log.is_behind_copy
+        if self.log.overwritten:
+            raise Overtaken(f"{'.'.join(min(self.log.overwritten))} now uses InnoDB")
+
+    def read_definitions(self, locked: Answer, ask: Ask) -> None:
+        """A new table may get the name of an earlier one next, so read its definition too."""
+        known, self.definitions = set(self._fresh.tables), {}
+        with self._connect() as conn:
+            definitions.prepare(conn)
+            for table in tables.with_files(locked.tables):
+                name = self._fresh.lacking.stored(Name(table.db, table.name))
+                if table not in locked.broken and (name in self.log.defined or table not in known):
+                    self.definitions[name] = definitions.read(conn, name)
+                    keep_locked(locked, ask)
 
 
 @contextlib.contextmanager
@@ -87,30 +128,37 @@ def carry(
         progress("copying the tables outside InnoDB", None)
         return answer(question)
 
-    cloned, own, lacking = fresh
+    own = fresh.tables
     with asking(connect) as answer, Stage(aside.data, aside.mysqld.owner) as stage, contextlib.ExitStack() as files:
-        locked = _copy_files(stage, ask, aside, partial(stage.create_missing, own, ask))
+        later = _Later(connect, aside, fresh, files)
+        with connect() as conn:
+            executed = variables.gtid_executed(conn)
+        later.fetch(executed)
+        if not (own or later.log.is_behind_copy):
+            return []
+        locked = _copy_files(stage, ask, aside, own, later)
         if locked is None:
             return [str(table) for table in own if table.engine != tables.MERGE]
-        parts = list(_logs_between(connect, cloned, locked.gtids, aside, files))
-        if own != locked.tables or any(lacking.is_touched(*part) for part in parts):
-            _catch_up(connect, aside, options, parts, lacking=lacking, goal=locked.gtids, progress=progress)
+        later.fetch(locked.gtids)
+        if own != locked.tables or later.is_needed:
+            _catch_up(connect, aside, options, later, lacking=fresh.lacking, progress=progress)
         stage.install(locked, clear(NOTHING))  # it replaces only files of the copy
     foreign = [table for table in locked.tables if table.engine not in {*tables.WITH_FILES, tables.MERGE}]
     return [str(table) for table in (*locked.broken, *foreign)]
 
 
-def _copy_files(stage: Stage, ask: Ask, aside: ScratchServer, prepare: Callable[[], None]) -> Answer | None:
+def _copy_files(stage: Stage, ask: Ask, aside: ScratchServer, own: Sequence[Table], later: _Later) -> Answer | None:
     """Return the state under the lock. None if there is none to be had: the other tables still need their backup."""
     deadline, has_room = Deadline(LOCK_SECONDS), False
     for _ in deadline.tries(_RETRY_SECONDS):
         try:
-            prepare()
+            stage.create_missing(own, ask)
             listed = ask(ListFiles())
             require_room(aside.directory, 0 if has_room else sum(file.size for file in listed.files))
             has_room = True
             seconds = stage.approach(ask)
             stage.update(locked := ask(Lock()), ask, seconds=seconds)
+            later.read_definitions(locked, ask)
             ask(Unlock(locked.session))
         except (MySQLError, FileNotFoundError, TimeoutError, UnexpectedFile) as error:
             logger.warning("cannot copy the tables outside InnoDB: %s", error)
@@ -142,22 +190,31 @@ def _catch_up(
     connect: Connect,
     aside: ScratchServer,
     options: Sequence[str],
-    parts: Sequence[tuple[IO[bytes], GTIDSet]],
+    later: _Later,
     *,
     lacking: LackingRows,
-    goal: GTIDSet,
     progress: Progress,
 ) -> None:
     with connect() as conn:
         settings = server_settings.read(conn)
-    all_options = [*options, *options_for(aside.size(), sum(file.seek(0, 2) for file, _ in parts))]
+    all_options = [*options, *options_for(aside.size(), sum(file.seek(0, 2) for file, _ in later.parts))]
     start = partial(replaying, aside, all_options, lacking, is_secret=aside.mysqld.keyring is not None)
+    known = later.definitions
+    left_out = later.log.left_out({name for name, text in known.items() if definitions.is_exact(text)})
     with in_its_zone(aside, settings, start) as (replay, _):
         try:
-            for file, gtids in parts:
-                replay.apply(file, gtids, lambda _: progress("replaying the writes since the copy", None))
-        except MySQLError as error:  # DDL outside InnoDB is not atomic, so a CLONE may have a part of a statement
+            definitions.prepare(replay.conn)
+            if left_out.gtids:
+                new = [(name, known[name]) for name in sorted(left_out.tables & known.keys())]
+                definitions.replace(replay.conn, left_out.tables, new, left_out.gtids)
+            for file, gtids in later.parts:
+                if wanted := gtids - left_out.gtids:
+                    replay.apply(file, wanted, lambda _: progress("replaying the writes since the copy", None))
+            for name in (later.log.defined - left_out.tables) & known.keys():
+                if definitions.read(replay.conn, name) != known[name]:  # the copy has run a statement twice
+                    raise Overtaken(f"the copy has another definition of {'.'.join(name)}")
+        except MySQLError as error:  # the CLONE had a statement already, and that could not be left out
             raise Overtaken(error) from None
-        require_state(replay.conn, goal, "the copy")
+        require_state(replay.conn, later.gtids, "the copy")
         if converted := [one for one in lacking.among(copies.tables(replay.conn)) if one.engine == "InnoDB"]:
             raise Overtaken(f"{converted[0]} now uses InnoDB")

@@ -22,9 +22,9 @@ from raftctl.mysql.connection import variables
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.erasing import NOTHING, clear, erase
 from raftctl.mysql.other_engines import missing_files, tables
-from raftctl.mysql.other_engines.stage import Ask, Stage
+from raftctl.mysql.other_engines.stage import Ask, Stage, keep_locked
 from raftctl.mysql.replication.clone import last_clone
-from raftctl.reports.table_files import BLOCK_BYTES, Answer, ListFiles, Lock, Read, Table, Unlock
+from raftctl.reports.table_files import Answer, ListFiles, Lock, Table, Unlock
 
 IDEMPOTENT: Final = "IDEMPOTENT"
 _CLOSE_SECONDS: Final = 10  # a replica that lags more does not ask for the lock
@@ -127,8 +127,7 @@ def _reach_lock(conn: Connection, locked: Answer, ask: Ask, *, seconds: int) -> 
     for _ in range(seconds):
         if _applies_within_a_second(conn, locked):
             return
-        for file in locked.files[:1]:  # an idle lock ends (`tables.IDLE_SECONDS`). Past the end, no data are sent
-            ask(Read(file.name, file.size // BLOCK_BYTES + 1))
+        keep_locked(locked, ask)
     raise BehindUnderLock(f"this replica has not caught up during a lock of {seconds} s")
 
 

@@ -43,6 +43,12 @@ _LONG_SECONDS: Final = 1e7
 _RESERVE_BYTES: Final = 64 << 20
 
 
+def keep_locked(locked: Answer, ask: Ask) -> None:
+    """An idle lock ends (`tables.IDLE_SECONDS`). Past the end of a file, no data are sent."""
+    for file in locked.files[:1]:
+        ask(Read(file.name, file.size // BLOCK_BYTES + 1))
+
+
 class _Copy:
     def __init__(self, name: str) -> None:
         self.name = name  # in the stage

@@ -44,6 +44,20 @@ def after_the_clone(one, monkeypatch, *rounds):
     monkeypatch.setattr(other_rows, "carry", lambda *args: (one.sql(*next(left, ())), carry(*args))[1])
 
 
+def ahead_of_its_gtids(one, monkeypatch, *, done, undone, logged):
+    """Make the only CLONE hold the statements `done`, which the member logs later as a part of `logged`."""
+    copy = base._copy
+
+    def cloning(*args):
+        one.sql(UNLOGGED, *done)
+        options = copy(*args)
+        one.sql(UNLOGGED, *undone, "SET sql_log_bin = 1", *logged)
+        return options
+
+    monkeypatch.setattr(base, "_copy", cloning)
+    monkeypatch.setattr(base, "_CLONES_MAX", 1)
+
+
 def test_rows_that_are_written_without_pause_are_restored_and_compared(one):
     one.sql(*(statement for engine in ENGINES for statement in filled(engine, engine)))
     one.sql("CREATE TABLE t.merged (v INT NOT NULL) ENGINE = MERGE UNION = (t.MyISAM)", *filled("heap", "MEMORY"))
@@ -106,6 +120,47 @@ def test_ddl_without_pause_costs_neither_the_backup_nor_a_row(one):
     one.archive()
     with one.member.root() as conn:
         assert one.restored(read) == read(conn)
+
+
+def test_a_clone_that_has_ddl_without_its_gtids_gives_the_members_tables(one, monkeypatch):
+    one.sql(*(statement for name in ("kept", "new", "keyed") for statement in filled(name, "MyISAM")))
+    created = "CREATE TABLE t.`ü%` (id INT AUTO_INCREMENT KEY, v INT, e ENUM('é', '5%') DEFAULT 'é') ENGINE = ARCHIVE"
+    keyed, swap = "ALTER TABLE t.keyed ADD KEY (v)", "RENAME TABLE t.kept TO t.old, t.new TO t.kept"
+    ahead_of_its_gtids(
+        one,
+        monkeypatch,
+        done=(created, keyed, "RENAME TABLE t.kept TO t.old"),
+        undone=("DROP TABLE t.`ü%`", "DROP INDEX v ON t.keyed", "RENAME TABLE t.old TO t.kept"),
+        logged=(
+            *(created, keyed, swap, "INSERT INTO t.`ü%` (v) VALUES (5)", "INSERT INTO t.kept VALUES (3)"),
+            *("CREATE VIEW t.seen AS SELECT v FROM t.kept", "INSERT INTO t.t (v) VALUES (4)"),
+        ),
+    )
+    made, names = one.back_up(), ("kept", "old", "keyed", "`ü%`", "seen", "t")
+
+    def read(conn):
+        return values(*names)(conn), [conn.query(f"SHOW CREATE TABLE t.{name}") for name in ("keyed", "`ü%`")]
+
+    with one.member.root() as conn:
+        assert (made.gtids, made.emptied, one.restored(read)) == (one.ask().executed, (), read(conn))
+
+
+def test_a_clone_that_has_dropped_the_last_such_table_can_be_restored(one, monkeypatch):
+    created, dropped = filled("m", "MyISAM")[0], "DROP TABLE t.m"
+    one.sql(created)
+    ahead_of_its_gtids(one, monkeypatch, done=[dropped], undone=[created], logged=[dropped])
+    one.back_up()
+    one.sql("INSERT INTO t.t (v) VALUES (4)")
+    one.archive()
+    assert one.restored(values("t")) == [[4]]
+
+
+def test_a_statement_that_has_run_twice_is_noticed(one, monkeypatch):
+    one.sql(*filled("m", "MyISAM"), "CREATE TRIGGER t.stays BEFORE INSERT ON t.m FOR EACH ROW SET NEW.v = 1")
+    keyed = "ALTER TABLE t.m ADD KEY (v)"
+    ahead_of_its_gtids(one, monkeypatch, done=[keyed], undone=["DROP INDEX v ON t.m"], logged=[keyed])
+    with pytest.raises(other_rows.Overtaken):
+        one.back_up()
 
 
 def test_a_backup_that_cannot_lock_names_the_tables_and_is_not_verified(one):

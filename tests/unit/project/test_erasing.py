@@ -198,6 +198,7 @@ UNPROVEN = {
     ),
     "the files of tables that a CLONE has emptied": (
         "backup/saving/other_rows.py: carry",
+        "mysql/other_engines/definitions.py: replace",
         "mysql/other_engines/recipient.py: carry",
     ),
     "an unfinished copy, whose originals are still there": ("controller/kept_files.py: _remove_draft",),
