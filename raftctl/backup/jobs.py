@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import msgspec
 
 from raftctl.backup.link import Link
-from raftctl.backup.restoring.restore_point import Plan, Target, plan_restore
+from raftctl.backup.restoring.restore_point import ACCEPT, Plan, Target, plan_restore
 from raftctl.backup.saving import base, maintenance, verification
 from raftctl.backup.scratch_server import Progress
 from raftctl.backup.site import Site
@@ -38,7 +38,10 @@ def explained() -> Iterator[None]:
 
 
 class Created(msgspec.Struct, frozen=True):
+    """`is_verified`: as `backup list` would show it now."""
+
     base: Base
+    is_verified: bool
     warnings: tuple[str, ...] = ()
     verification: Verification | None = None
 
@@ -52,12 +55,15 @@ class Create(Job[Created], frozen=True, kw_only=True):
         progress("waiting: for a backup that is under way", None)
         with site.alone(Duty.BASE, wait_seconds=LONG_SECONDS), Link(site.member.directory, Duty.BASE) as link:
             made, result = base.back_up(site, link, progress, verifies=self.verifies)
+            catalog = site.repository.catalog()  # the archiver has judged it by now
+            why = "" if result and result.is_finding else catalog.is_wrong(made)
+            warnings = [f"a restore from it needs {ACCEPT}: {why}"] if why else []
             try:
                 maintenance.maintain(site, link, progress, only_for_a_base=True)
             except RaftctlError as error:
                 link.failed(error)
-                return Created(made, (str(error),), result)
-        return Created(made, (), result)
+                warnings.append(str(error))
+        return Created(made, catalog.is_verified(made), tuple(warnings), result)
 
 
 class StoreVerification(Job[Verification], frozen=True, kw_only=True):

@@ -13,6 +13,7 @@ import functools
 from collections.abc import Mapping
 from typing import Final
 
+from raftctl.cluster.comparisons import Drift
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.rules import losses
 from raftctl.cluster.state import CLUSTER_VERSION, ClusterState, MemberRole, Phase
@@ -139,7 +140,14 @@ def order_for(me: str, state: ClusterState, reports: Reports, lineage: Lineage) 
         can_be_compared=me != state.primary and state.cluster_version >= CLUSTER_VERSION,
         proven=_proven(state, reports),
         wrong=state.comparisons.wrong,
+        served=_served(state),
+        promoted=state.last_change.began_ms / 1000,
     )
+
+
+def _served(state: ClusterState) -> tuple[str, ...]:
+    found = (one.tables.items() for one in state.comparisons.differing.values() if not one.is_rebuilt)
+    return tuple(sorted({table for drifts in found for table, drift in drifts if drift is Drift.SERVED}))
 
 
 def _proven(state: ClusterState, reports: Reports) -> dict[str, float]:
@@ -167,6 +175,7 @@ def base_member(state: ClusterState, reports: Reports) -> str:
     (rebuilt, at), summary = last_rebuild(state), newest_summary(reports)
     if (
         (its := candidates.get(rebuilt))
+        and rebuilt not in _last_resorts(state, reports)
         and summary
         and summary.misses(at)
         and not summary.is_base_due(its.schedule, its.now)
@@ -178,7 +187,7 @@ def base_member(state: ClusterState, reports: Reports) -> str:
 
 
 def base_candidates(state: ClusterState, reports: Reports) -> list[str]:
-    """The primary comes in only if no replica does, and none may need it as a donor: it gives one CLONE at a time."""
+    """The best comes first: the replicas with the primary's rows, or else the primary; then those that differ."""
     replicas, (rebuilt, at), summary = (
         _base_replicas(state, reports),
         last_rebuild(state),
@@ -188,16 +197,29 @@ def base_candidates(state: ClusterState, reports: Reports) -> list[str]:
         is_peer = state.members[rebuilt].role is state.members[replicas[0]].role
         if is_peer or (summary and summary.misses(at)):
             replicas.sort(key=lambda name: name != rebuilt)
+    return [*(replicas or _free_primary(state, reports)), *_last_resorts(state, reports)]
+
+
+def _last_resorts(state: ClusterState, reports: Reports) -> list[str]:
+    """A base backup with old drift is better than none, although a restore refuses it by default (`verdicts.py`)."""
+    equal = _base_replicas(state, reports)
+    return [name for name in _base_replicas(state, reports, Use.BACKUP) if name not in equal]
+
+
+def _free_primary(state: ClusterState, reports: Reports) -> list[str]:
+    """It gives one CLONE at a time, so no replica may need it as a donor."""
     is_settled = all(report.mysql is None or report.mysql.state in _NEEDS_NO_DONOR for report in reports.values())
-    if replicas or not is_settled or state.rebuilds or state.joining or _executed(state, reports) is None:
-        return replicas
+    if not is_settled or state.rebuilds or state.joining or _executed(state, reports) is None:
+        return []
     seen = reports[state.primary].observation  # a CLONE hangs while commits wait
     return [state.primary] if seen and seen.semi_sync.can_commit(state.source_acks) else []
 
 
-def _base_replicas(state: ClusterState, reports: Reports) -> list[str]:
-    """The keys of encrypted data must be on a member that can become the primary."""
-    replicas, origin = whole_replicas(state, reports), newest_origin(reports)
+def _base_replicas(state: ClusterState, reports: Reports, use: Use = Use.DONOR) -> list[str]:
+    """A restore spreads its base backup to all members, so that needs the rows of a donor.
+
+    The keys of encrypted data must be on a member that can become the primary."""
+    replicas, origin = whole_replicas(state, reports, use), newest_origin(reports)
     if origin and origin.key_holder:
         return [name for name in replicas if name in state.data_members]
     return replicas

@@ -238,7 +238,8 @@ class Order(msgspec.Struct, frozen=True, kw_only=True):
     `booted`: the cluster's time at this host's uptime 0. `wrong_clocks`: the seconds by which each is ahead now.
     `clock_errors`: the primary's, since this controller's start.
     `can_be_compared`: the cluster compares this member with the primary. `answered`: the serial of the last `Question`
-    for it that a comparison has dealt with. `proven`, by server UUID, and `wrong`: as in `Comparisons`."""
+    for it that a comparison has dealt with. `proven`, by server UUID, and `wrong`: as in `Comparisons`.
+    `served`: the tables in which an earlier primary had other rows. `promoted`: when the primary last changed."""
 
     lineage: Lineage
     epoch: int
@@ -263,6 +264,8 @@ class Order(msgspec.Struct, frozen=True, kw_only=True):
     answered: int = 0
     proven: dict[str, float] = {}
     wrong: dict[str, WrongData] = {}
+    served: tuple[str, ...] = ()
+    promoted: float = 0.0
 
     def owes_base(self, summary: Summary) -> bool:
         """Whether a base backup of this member is due whatever the schedule says. `summary` may be newer than this."""

@@ -2098,6 +2098,38 @@ MUTANTS += [
         STAND_IN,
     ),
 ]
+UNATOMIC, LEFT_OUT = "backup/saving/unatomic_ddl.py", "tests/unit/backup/test_unatomic_ddl.py"
+JUDGE, JUDGED = "backup/storage/verdicts.py", "tests/unit/backup/test_verdicts.py"
+MUTANTS += [
+    Mutant("R19: leave out an InnoDB table's writes", UNATOMIC, "has_schema and is_known", "has_schema", LEFT_OUT),
+    Mutant(
+        "R19: drop a table with triggers", UNATOMIC, "{*copy.exact, *copy.with_triggers}", "{*copy.exact}", LEFT_OUT
+    ),
+    Mutant("R19: replay a DROP on another table", UNATOMIC, "|= names & self._copy.exact", "|= set()", LEFT_OUT),
+    Mutant(
+        "R19: keep a definition that DDL has changed twice",
+        "backup/saving/other_rows.py",
+        "if definitions.read(replay.conn, name) != known[name]:",
+        "if False:",
+        "tests/integration/backup/test_other_engines.py::test_a_statement_that_has_run_twice_is_noticed",
+    ),
+    Mutant("R19: prefer a replica with old drift", DUTIES, "use: Use = Use.DONOR", "use: Use = Use.BACKUP", KEPT),
+    Mutant("R19: no backup beside old drift", DUTIES, ", *_last_resorts(state, reports)]", "]", KEPT),
+    Mutant(
+        "R19: restore old drift without a word",
+        "cluster/rules/comparisons.py",
+        "if drift is Drift.DEFINED:",
+        "if drift not in CERTAIN:",
+        JUDGED,
+    ),
+    Mutant(
+        "R19: restore an earlier primary's rows", JUDGE, "if _is_unnoted(catalog, history, order):", "if 0:", JUDGED
+    ),
+    Mutant("R19: list times in doubt", CATALOG, "for doubt in self.doubts(history, base)]", "for doubt in ()]", TRIALS),
+    Mutant(
+        "R19: verify a copy that has differed", CATALOG, "self.is_wrong(base) or is_open", "self.is_wrong(base)", JUDGED
+    ),
+]
 FINDINGS, FOUND = "cluster/rules/comparisons.py", "tests/unit/cluster/test_comparison_rules.py"
 DIFFERS, ACTS = "reports/differences.py", "tests/unit/planner/test_differing_members.py"
 REPAIR = "planner/members/comparisons.py"

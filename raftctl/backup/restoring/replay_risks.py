@@ -6,31 +6,12 @@ from collections.abc import Iterator
 
 from raftctl.backup.storage.catalog import Catalog, Route, timestamp
 from raftctl.backup.storage.stored import Base, Unrepeatable
-from raftctl.reports.backups import VerificationResult
 
 
 def replay_risks(catalog: Catalog, route: Route, time: float) -> Iterator[str]:
     """`time`: that of the state to which `route` leads."""
-    base, began = route.base, catalog.histories[route.history].began
-    if why := catalog.is_wrong(base):
-        yield why
-    for verification in catalog.verifications(route.history):
-        is_later = (
-            verification.outcome is VerificationResult.DIFFERENT
-            and verification.history == route.history
-            and base.at < verification.compared_at
-        )
-        if is_later and (time >= verification.compared_at or verification.base == base.copy):
-            when = timestamp(verification.compared_at)
-            yield f"rows have changed without the binary log before {when}: {verification.why}"
-    rebuilds = {backup.rebuilt for backup in catalog.bases(route.history)}
-    rebuilds |= {segment.rebuilt for segment in catalog.segments(route.history)}
-    if later := [at for at in rebuilds if max(base.rebuilt, began) < at <= time]:
-        yield (
-            f"a member was rebuilt at {timestamp(max(later))}. If that was to spread rows that were written without "
-            "the binary log, the base backup lacks them"
-        )
-    met = catalog.unrepeatable_between(route.history, base.gtids, route.gtids)
+    yield from (doubt.why for doubt in catalog.doubts(route.history, route.base) if doubt.since <= time)
+    met = catalog.unrepeatable_between(route.history, route.base.gtids, route.gtids)
     yield from map(described, {one.hazard: one for one in reversed(met)}.values())
 
 

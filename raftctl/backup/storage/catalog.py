@@ -50,6 +50,13 @@ class Window(NamedTuple):
     gtids: GTIDSet
 
 
+class Doubt(NamedTuple):
+    """Why a base backup may not lead to the cluster's rows at any time from `since` on."""
+
+    since: float
+    why: str
+
+
 class Piece(msgspec.Struct, frozen=True):
     """The transactions `gtids` of a segment."""
 
@@ -113,7 +120,7 @@ def _is_retried_at_once(troubles: list[Verification]) -> bool:
     if last.outcome is VerificationResult.SKIPPED:  # it could not run, and would not now
         return False
     is_first_failure = not any(trouble.outcome.is_failure for trouble in earlier)
-    came_with_a_new_base = bool(last.compared_at) or last.is_finding
+    came_with_a_new_base = (bool(last.compared_at) and not last.is_promotion) or last.is_finding
     return is_first_failure or not came_with_a_new_base
 
 
@@ -129,19 +136,30 @@ def _retry_at(bases: list[Base]) -> float | None:
     return bases[-1].finished + _RETRY_SECONDS * (1 << min(failures - 1, _DOUBLINGS_MAX)) if failures else None
 
 
-def _due_after_hazard(bases: list[Base], unrepeatable: list[Unrepeatable]) -> float:
-    """Return when a base backup is due for a hazard that the last one lacks.
+def _due_after_hazard(bases: list[Base], unrepeatable: list[Unrepeatable], wrong: Collection[str]) -> float:
+    """Return when a base backup is due for a hazard that the last one lacks. The `wrong` copies have ended none.
 
     An application may repeat such a statement all day. So the first is due at once, and then the pause begins with the
     time that a base backup takes, and grows fourfold with each that has followed a hazard within a day."""
     last = bases[-1]
     recent = (pair for pair in itertools.pairwise(bases) if pair[1].finished > last.finished - _HAZARD_MEMORY_SECONDS)
     made = sum(
-        any(one.first <= base.gtids and not one.is_within(before.gtids) for one in unrepeatable)
+        base.copy in wrong or any(one.first <= base.gtids and not one.is_within(before.gtids) for one in unrepeatable)
         for before, base in recent
     )
     pause = max(last.finished - last.at, _HAZARD_PAUSE_SECONDS) * 4.0 ** min(made - 1, _DOUBLINGS_MAX)
     return last.finished + min(pause, _HAZARD_MEMORY_SECONDS) if made else 0.0
+
+
+def _without(windows: list[Window], spans: Iterable[tuple[float, float]]) -> list[Window]:
+    """Each span includes its first moment, and not its last."""
+    for since, after in spans:
+        before = round(since - _MICROSECOND, 6)
+        parts = (
+            (one._replace(last=min(one.last, before)), one._replace(first=max(one.first, after))) for one in windows
+        )
+        windows = [part for part in itertools.chain.from_iterable(parts) if part.first <= part.last]
+    return windows
 
 
 class Catalog:
@@ -250,6 +268,19 @@ class Catalog:
             return []
         return [one for one in self.unrepeatable(history) if one.first <= end and not one.is_within(start)]
 
+    def doubts(self, history: str, base: Base) -> Iterator[Doubt]:
+        """Yield what is known of rows that neither the base backup nor any binary log has."""
+        if why := self.is_wrong(base):
+            yield Doubt(-math.inf, why)
+        for one in self.verifications(history):
+            if one.outcome is VerificationResult.DIFFERENT and one.history == history and base.at < one.compared_at:
+                why = f"rows have changed without the binary log before {timestamp(one.compared_at)}: {one.why}"
+                yield Doubt(base.at if one.base == base.copy else one.compared_at, why)
+        rebuilds = {it.rebuilt for it in (*self.bases(history), *self._segments.values()) if it.history == history}
+        if later := [at for at in rebuilds if at > max(base.rebuilt, self.histories[history].began)]:
+            risk = "If that was to spread rows that were written without the binary log, the base backup lacks them"
+            yield Doubt(min(later), f"a member was rebuilt at {timestamp(min(later))}. {risk}")
+
     def usable_bases(self, history: str) -> list[Base]:
         start = self.histories[history]
         inherited = self.usable_bases(start.parent) if start.parent in self.histories else []
@@ -311,20 +342,23 @@ class Catalog:
         return found
 
     def restorable(self, history: str) -> list[Window]:
-        """Return the windows without the times from each hazard until the first base backup that is past it."""
-        found = self.windows(history, only_right=True)
+        """Return the windows without the times for which a restore needs --accept-differences, or fails."""
+        return _without(self.windows(history, only_right=True), self._at_risk(history))
+
+    def _at_risk(self, history: str) -> list[tuple[float, float]]:
+        """Return when each hazard or doubt begins, and the time of the base backup that is past it."""
         bases = [base for base in self.usable_bases(history) if not self.is_wrong(base)]
-        for one in self.unrepeatable(history):
-            before = round(one.since - _MICROSECOND, 6)
-            after = min((base.at for base in bases if one.is_within(base.gtids)), default=math.inf)
-            parts = (
-                (span._replace(last=min(span.last, before)), span._replace(first=max(span.first, after)))
-                if before < after
-                else (span,)
-                for span in found
-            )
-            found = [part for part in itertools.chain.from_iterable(parts) if part.first <= part.last]
-        return found
+        found = [
+            (one.since, min((base.at for base in bases if one.is_within(base.gtids)), default=math.inf))
+            for one in self.unrepeatable(history)
+        ]
+        start, in_turn = self.histories[history], [base for base in bases if base.history == history]
+        if start.parent and (inherited := self.route(history, start.gtids)) and inherited.base.history != history:
+            in_turn.insert(0, inherited.base)
+        for base, after in zip(in_turn, [*(base.at for base in in_turn[1:]), math.inf], strict=False):
+            own_from = base.at if base.history == history else 0.0
+            found += [(max(doubt.since, own_from), after) for doubt in self.doubts(history, base)]
+        return [(since, after) for since, after in found if since < after]
 
     def summary(self, history: str, verify_schedule: Schedule | None = None, *, now: float = math.inf) -> Summary:
         """A base backup that is dated after `now` is not the newest: it would put off all others until that date."""
@@ -335,12 +369,12 @@ class Catalog:
         ahead = [one for one in unrepeatable if not any(one.is_within(base.gtids) for base in right)]
         past = [base for base in bases if base.finished <= now + _FUTURE_SECONDS]
         own = [base for base in past if base.history == history]
-        due = (_retry_at(past), _due_after_hazard(past, unrepeatable) if ahead and past else None)
+        due = (_retry_at(past), _due_after_hazard(past, unrepeatable, self._wrong) if ahead and past else None)
         return Summary(
             archived=archived,
             complete_to=self.complete_to(history),
             last_backup=max((base.finished for base in past), default=None),
-            reaches_back=None if ahead else self._reach(history, archived),
+            reaches_back=self._reach(history, archived),
             has_gap=bool(bases) and not is_reached,
             needs_base=not is_reached or not self.bases(history),
             history=history,
@@ -353,9 +387,11 @@ class Catalog:
         )
 
     def _reach(self, history: str, archived: GTIDSet) -> float | None:
-        """Return the time from which on every point is restorable. A base backup must be past each hazard."""
-        firsts = [span.first for span in self.restorable(history) if archived <= span.gtids]
-        reach = (max if self.unrepeatable(history) else min)(firsts, default=None)  # a hazard splits a window
+        """Return the time from which on every point is restorable, None if the newest one is not."""
+        firsts = [span.first for span in self.windows(history, only_right=True) if archived <= span.gtids]
+        ends = [after for _, after in self._at_risk(history)]
+        if not firsts or (reach := max([min(firsts), *ends])) == math.inf:
+            return None
         if reach == (start := self.histories[history]).began and start.parent in self.histories:
             return self.summary(start.parent).reaches_back or reach
         return reach
@@ -379,9 +415,14 @@ class Catalog:
         return next((outcome for outcome in outcomes if outcome is not VerificationResult.SKIPPED), None)
 
     def is_verified(self, base: Base) -> bool:
+        """Whether it was read back or restored, has all tables, and no trial or comparison puts its rows in question.
+
+        That a restore has given the cluster's rows is another statement: `Verified.passed_at`."""
         outcome, done = self.last_outcome(base), self.verifications(base.history)
-        awaits = any(one.awaits and (one.server_uuid, one.compared_at) == (base.server_uuid, base.at) for one in done)
-        return not (base.emptied or self.is_wrong(base) or awaits) and (
+        own = [one for one in done if (one.server_uuid, one.compared_at) == (base.server_uuid, base.at)]
+        is_proven = _last_passed([one for one in done if one.base == base.copy and one.compared_at]) is not None
+        is_open = not is_proven and any(one.awaits or one.outcome is VerificationResult.DIFFERENT for one in own)
+        return not (base.emptied or self.is_wrong(base) or is_open) and (
             outcome is VerificationResult.PASSED if outcome else base.is_read_back
         )
 

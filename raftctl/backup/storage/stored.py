@@ -169,7 +169,8 @@ class Verification(Stored, frozen=True, kw_only=True, tag="verification"):
     `compared_at`: the time of the base backup with which it was to be compared; 0 if it was to compare nothing.
     `server_uuid`: of the member whose copy that was. `tables`: the first that have differed.
     `awaits`: it counts as passed once a comparison from this time on has found that member equal to the primary.
-    `is_finding`: this is no trial. A comparison has found that the member which made `base` had wrong rows."""
+    `is_finding`: this is no trial. A comparison has found that the member which made `base` had wrong rows.
+    Nor is one that `is_promotion`: at `compared_at`, a member with other rows has become the primary."""
 
     history: str
     serial: int = 0
@@ -184,6 +185,7 @@ class Verification(Stored, frozen=True, kw_only=True, tag="verification"):
     tables: tuple[str, ...] = ()
     awaits: float = 0.0
     is_finding: bool = False
+    is_promotion: bool = False
 
 
 AnyStored = BackupHistory | Copy | Base | Segment | ServerSettings | Verification

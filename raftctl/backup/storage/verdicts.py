@@ -25,6 +25,17 @@ def verdicts(catalog: Catalog, history: str, order: Order, now: float) -> Iterat
         if trial.awaits and order.proven.get(trial.server_uuid, 0.0) >= trial.awaits:
             yield _amended(trial, awaits=0.0)
     serial = done[-1].serial if done else 0
+    if _is_unnoted(catalog, history, order):
+        serial += 1
+        yield Verification(
+            history=history,
+            serial=serial,
+            at=now,
+            outcome=VerificationResult.DIFFERENT,
+            why=f"a member that differed in {listed(order.served)} has become the primary",
+            compared_at=order.promoted,
+            is_promotion=True,
+        )
     for member, wrong in sorted(order.wrong.items()):
         why = f"{member} differed from the primary in {listed(wrong.tables)}"
         # Such a trial has blamed the earlier base backup for what the member has done since.
@@ -48,6 +59,13 @@ def verdicts(catalog: Catalog, history: str, order: Order, now: float) -> Iterat
                 )
 
 
+def _is_unnoted(catalog: Catalog, history: str, order: Order) -> bool:
+    """Whether all base backups have the rows of an earlier primary, and the repository does not say so yet."""
+    bases, done = catalog.usable_bases(history), catalog.verifications(history)
+    is_noted = any(one.is_promotion and one.compared_at == order.promoted for one in done)
+    return bool(order.served and bases) and not is_noted and all(base.at < order.promoted for base in bases)
+
+
 def _amended(trial: Verification, **changes: object) -> Verification:
     return replace(trial, snapshot="", at=trial.at + _LATER_SECONDS, **changes)
 
@@ -59,7 +77,7 @@ def _covers(wrong: WrongData, server_uuid: str, at: float) -> bool:
 
 def _last_right(catalog: Catalog, history: str, wrong: WrongData, blaming: list[Verification]) -> float:
     """Return a time up to which the difference cannot have existed, as far as the repository shows that."""
-    earlier = {one.base for one in blaming}
+    earlier = {one.base for one in blaming if set(wrong.tables) <= set(one.tables)}  # another table may have old drift
     own = [base.at for base in catalog.bases() if base.copy in earlier and base.server_uuid == wrong.server_uuid]
     hazards = catalog.unrepeatable(history) if wrong.is_rewritten else []
     causes = [one.since for one in hazards if wrong.since_ms < 1000 * one.since <= wrong.at_ms]

@@ -119,9 +119,7 @@ def create(
     base, warnings = made.base, [*views.what_it_lacks(made.base), *made.warnings]
     for text in warnings:
         warn(text)
-    is_in_doubt = made.verification and (made.verification.is_finding or made.verification.awaits)
-    is_verified = base.is_read_back and not base.emptied and not is_in_doubt
-    state = "verified and stored" if is_verified else "stored"
+    state = "verified and stored" if made.is_verified else "stored"
     text = f"the base backup {views.id_of(base)} of {base.member} is {state} ({size_text(base.bytes)})"
     if (trial := made.verification) and trial.why:
         if verifies:
@@ -136,7 +134,7 @@ def create(
         warn(warnings[-1])
     elif trial:
         text += f"; a trial restore gave the same rows in {trial.seconds:.0f} s"
-    result([text], views.base_value(base, is_verified=is_verified) | {"warnings": warnings}, options.output)
+    result([text], views.base_value(base, is_verified=made.is_verified) | {"warnings": warnings}, options.output)
 
 
 @app.command()

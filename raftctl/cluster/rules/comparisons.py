@@ -118,10 +118,13 @@ def _with_finding(
     else:
         drift = _later_drift(before, result.differing[name], is_outvoted=is_outvoted)
     known = replace(known, differing=known.differing | {name: Differing(uuid, _with(tables, table, drift))})
-    if drift not in (*CERTAIN, Drift.UNLOGGED):
+    if drift is Drift.DEFINED:
         return known
+    # Whoever is the odd one, a backup must have the primary's rows. An earlier primary's were right until now.
+    since_ms = at_ms if drift is Drift.SERVED else known.proven_ms.get(name, 0)
     if wrong is None or wrong.server_uuid != uuid or wrong.until_ms:
-        wrong = WrongData(uuid, (), known.proven_ms.get(name, 0), at_ms, is_rewritten=True)
+        wrong = WrongData(uuid, (), since_ms, at_ms, is_rewritten=True)
+    wrong = replace(wrong, since_ms=min(wrong.since_ms, since_ms))
     named = tuple(dict.fromkeys((*wrong.tables, table)))[:_WRONG_TABLES_MAX]
     wrong = replace(wrong, tables=named, is_rewritten=wrong.is_rewritten and drift is Drift.REWRITTEN)
     return replace(known, wrong=known.wrong | {name: wrong})

@@ -22,7 +22,7 @@ class Use(enum.Flag):
     """What the rows are needed for."""
 
     READS = enum.auto()
-    BACKUP = enum.auto()  # for a base backup, or for the archive
+    BACKUP = enum.auto()  # for the archive; for a base backup if no donor and no primary can make it
     DONOR = enum.auto()
     SWITCHOVER = enum.auto()
     FAILOVER = enum.auto()

@@ -118,3 +118,25 @@ def test_a_replica_that_has_lost_rows_does_not_verify_itself(distribution, tmp_p
         assert [(one["id"] == right["id"], one["verified"]) for one in bases[1:3]] == [(True, True), (False, False)]
         assert len(restored_into(stage, IDS, "--latest")) == 1000
         assert len(restored_into(stage, IDS, "--to-time", bases[2]["finished"])) == 1000
+
+
+def test_old_drift_in_a_pair_is_not_restored(distribution, tmp_path):
+    settings = (*CALM, *sandbox_settings(tmp_path), "backup.verify_schedule=never")
+    with start_stage(namespaces=False, nodes=2, witnesses=1, settings=settings) as stage:
+        wait_idle(stage)
+        write(stage, TABLE, "INSERT INTO app.t VALUES (1), (2)")
+        primary, replica = stage.healthy_primary(), replica_of(stage)
+        unlogged(stage, replica, "DELETE FROM app.t WHERE id = 2")
+        assert answer(stage, "backup", "create")["member"] == replica
+        assert stage.raftctl("checksum").returncode == 1
+
+        def is_replaced(status):
+            last = answer(stage, "backup", "list")["backups"][-1]
+            return last["member"] == primary and {issue.code for issue in status.issues} == {"data-differs"}
+
+        stage.wait(is_replaced, "the primary has made a base backup", timeout=600)
+        bases = answer(stage, "backup", "list")["backups"]
+        assert [one["verified"] for one in bases] == [False, False, True]
+        assert restored_into(stage, IDS, "--latest") == {1, 2}
+        refused = stage.raftctl("restore", "--latest", "--backup", bases[1]["id"], "--dry-run", "-o", "json")
+        assert (refused.returncode, "rows-in-doubt" in refused.stdout + refused.stderr) == (1, True)

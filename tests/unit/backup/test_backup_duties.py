@@ -6,9 +6,11 @@ import pytest
 from msgspec.structs import replace
 
 from raftctl.cluster import commands as c
+from raftctl.cluster.comparisons import Drift
 from raftctl.cluster.state import Phase
 from raftctl.planner.backup_duties import lineage_of, order_for
 from raftctl.reports.backups import BackupReport, Duty, JobStatus, Lineage, Schedule, Summary
+from raftctl.reports.differences import Differs
 from raftctl.reports.facts import Fitness, MySQLState
 from tests.support.builders.member_facts import cluster_state, gtids, healthy, primary_mysqld, replica_mysqld
 from tests.support.builders.planner_builders import applied
@@ -93,6 +95,21 @@ def test_primary_is_copied_only_while_no_replica_can_be_and_none_needs_a_donor()
     assert who(Duty.BASE, db1={"mysql": primary_mysqld(clients=0)}, db2=None, db3=None) == []
     rebuilding = {"mysql": replace(DB3, state=MySQLState.REBUILDING)}
     assert [orders(db2=None, db3=db3)["db1"].may_copy for db3 in (None, rebuilding, {})] == [True, False, False]
+
+
+def test_a_replica_with_old_drift_makes_a_base_backup_only_if_nobody_with_the_primarys_rows_can():
+    drifted = {"differs": Differs("shop.orders", frozenset({Drift.UNSURE}), has_rival=False)}
+    both = {"db2": drifted, "db3": drifted}
+    assert (who(Duty.BASE, db3=drifted), who(Duty.BASE, **both)) == (["db2"], ["db1"])
+    assert orders(**both)["db1"].may_copy
+    for db1 in (job(base=FAILS), {"mysql": primary_mysqld(clients=0)}):
+        assert who(Duty.BASE, db1=db1, **both) == ["db3"]
+    assert who(Duty.ARCHIVE, db1=job(archive=FAILS), **both) == ["db1", "db3"]
+
+    end = c.CompleteRebuild(based_on=STATE.version, at_ms=5000, member="db2")
+    rebuilt = applied(replace(STATE, rebuilds={"db2": "uuid"}), end)
+    summary = Summary(archived=gtids(0), complete_to=0.0, rebuilt=0.0, last_backup=1.0)
+    assert who(Duty.BASE, state=rebuilt, db2=drifted | job(summary=summary)) == ["db3"]
 
 
 def test_only_what_the_primary_has_committed_and_a_replica_holds_is_kept():

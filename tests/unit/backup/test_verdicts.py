@@ -2,16 +2,23 @@
 
 from __future__ import annotations
 
+import contextlib
+from types import SimpleNamespace
+
 import pytest
 from msgspec.structs import replace
 
+from raftctl.backup import jobs
 from raftctl.backup.restoring.replay_risks import replay_risks
 from raftctl.backup.storage.stored import Verification
 from raftctl.backup.storage.tags import from_tags, tags_of
 from raftctl.backup.storage.verdicts import verdicts
-from raftctl.cluster.comparisons import WrongData
-from raftctl.reports.backups import Hazard, Order, Question, VerificationResult
+from raftctl.cluster.comparisons import Unlike, WrongData
+from raftctl.planner.backup_duties import order_for
+from raftctl.reports.backups import Hazard, Order, Question, Schedule, VerificationResult
 from tests.support.builders.backup_life import DAY, OURS, Life
+from tests.support.builders.differences import failed_over, found, proven
+from tests.support.builders.planner_builders import a_state
 
 TABLES = ("shop.orders", "`a,b`.c")
 
@@ -34,9 +41,9 @@ def tried(life, earlier, base, **result):
 
 def judge(life, **known):
     order = Order(lineage=OURS, epoch=1, **known)
-    found = [life.put(one) for one in list(verdicts(life.catalog, life.name, order, life.now))]
+    stored = [life.put(one) for one in list(verdicts(life.catalog, life.name, order, life.now))]
     assert list(verdicts(life.catalog, life.name, order, life.now)) == []
-    return found
+    return stored
 
 
 def wrong(life, **more):
@@ -149,3 +156,77 @@ def test_a_backup_is_not_verified_while_its_trial_waits(life):
     assert not life.catalog.is_verified(second)
     judge(life, proven={"odd": life.now})
     assert life.catalog.is_verified(second)
+
+
+def risks_now(life):
+    return list(replay_risks(life.catalog, life.catalog.route(life.name, life.catalog.newest(life.name)), life.now))
+
+
+def test_old_drift_in_a_pair_puts_the_replicas_backups_in_doubt_until_the_primary_has_made_one(life):
+    base = replace(back_up(life, "uuid of db2"), is_read_back=True)
+    judge(life, wrong=found(a_state(data=2), db2=Unlike.VALUES).comparisons.wrong)
+    assert (len(risks_now(life)), life.catalog.is_verified(base)) == (1, False)
+    assert life.catalog.verified(life.name).is_due(life.now)
+    right = back_up(life, "uuid of db1")
+    assert (risks_now(life), life.catalog.summary(life.name).reaches_back) == ([], right.at)
+
+
+def test_a_trial_that_differs_in_one_table_clears_no_backup_of_old_drift_in_another(life):
+    first, second = back_up(life), back_up(life)
+    tried(life, first, second, outcome=VerificationResult.DIFFERENT, tables=TABLES[:1])
+    assert [one.base for one in judge(life, wrong=wrong(life)) if one.is_finding] == [first.copy, second.copy]
+
+
+def test_the_promotion_of_a_member_that_differs_outdates_the_backups_from_then_on(life):
+    state = failed_over(found(proven(a_state()), db2=Unlike.VALUES), "db2")
+    served = order_for("db2", state, {}, OURS).served
+    first = back_up(life, "uuid of db1")
+    assert judge(life, served=(), promoted=life.now + 1) == []
+    for _ in range(2):  # the second one comes while the first is still a failure
+        promoted = life.now + 1
+        life.write()
+        (noted,) = judge(life, served=served, promoted=promoted)
+        assert from_tags(noted.snapshot, tags_of(noted)) == noted
+        assert (len(risks_now(life)) > 0, life.catalog.verified(life.name).is_due(life.now)) == (True, True)
+    ((_, since, until, _),) = life.catalog.restorable(life.name)
+    assert (since, round(until)) == (first.at, first.at + 1)
+    back_up(life, "uuid of db2")
+    life.forget(noted)
+    assert (risks_now(life), judge(life, served=served, promoted=promoted)) == ([], [])
+
+
+def test_a_hazard_causes_few_backups_while_only_a_member_that_differs_can_make_them(life):
+    back_up(life)
+    life.write(hazard=Hazard.NUMBERING)
+    while life.now < DAY / 2:
+        life.now += 600
+        if life.catalog.summary(life.name).is_base_due(Schedule(365 * DAY, 0.0), life.now):
+            life.back_up(server_uuid="odd")
+            judge(life, wrong=wrong(life))
+    assert 2 < len(life.catalog.bases()) < 9
+
+
+def test_a_backup_that_differs_from_the_last_one_is_verified_only_once_its_member_is_found_equal(life):
+    first, second = back_up(life), replace(back_up(life), is_read_back=True)
+    tried(life, first, second, outcome=VerificationResult.DIFFERENT, tables=TABLES)
+    assert not life.catalog.is_verified(second)
+    tried(life, second, back_up(life), awaits=second.at)
+    assert not life.catalog.is_verified(second)
+    judge(life, proven={"odd": life.now})
+    assert life.catalog.is_verified(second)
+
+
+@pytest.mark.parametrize("differs", [False, True])
+def test_create_says_of_a_backup_what_the_list_says(life, monkeypatch, tmp_path, differs):
+    life.write()
+    base = life.back_up(server_uuid="odd", is_read_back=True)
+    judge(life, wrong=wrong(life) if differs else {})
+    monkeypatch.setattr(jobs.base, "back_up", lambda *_, **__: (base, None))
+    monkeypatch.setattr(jobs.maintenance, "maintain", lambda *_, **__: None)
+    site = SimpleNamespace(
+        alone=lambda *_, **__: contextlib.nullcontext(),
+        member=SimpleNamespace(directory=str(tmp_path)),
+        repository=SimpleNamespace(catalog=lambda: life.catalog),
+    )
+    made = jobs.Create().run(site, lambda *_: None)
+    assert (made.is_verified, life.catalog.is_verified(base), len(made.warnings)) == (not differs, not differs, differs)

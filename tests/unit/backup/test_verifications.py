@@ -5,6 +5,8 @@ from __future__ import annotations
 from types import SimpleNamespace
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from raftctl.backup.restoring.replay_risks import replay_risks
@@ -132,3 +134,33 @@ def test_backups_without_recorded_settings_get_the_first_known_zone(life):
     assert [
         from_tags(one.snapshot, tags_of(replace(one, snapshot=""))) for one in life.catalog.stored
     ] == life.catalog.stored
+
+
+@given(st.lists(st.sampled_from(["write", "base", "covering base", "rebuild", "differing trial"]), max_size=10))
+def test_a_time_is_listed_as_restorable_exactly_if_a_restore_does_not_refuse_it(steps):
+    life, rebuilt, points = Life(), 0.0, []
+    life.back_up(**MYSQL)
+    for step in steps:
+        rebuilt = life.now + 1 if step == "rebuild" else rebuilt
+        life.put(replace(life.write(), rebuilt=rebuilt))
+        points.append((life.now, len(life.rows)))
+        if step == "differing trial":
+            verify(life, VerificationResult.DIFFERENT)
+        elif step.endswith("base"):
+            life.write()
+            life.back_up(rebuilt=rebuilt if step == "covering base" else 0.0)
+    points.append((life.write().to, len(life.rows)))
+    catalog = life.catalog
+    is_safe = [not any(replay_risks(catalog, catalog.route(life.name, gtids(count)), at)) for at, count in points]
+    windows, since = catalog.restorable(life.name), catalog.summary(life.name).reaches_back
+    assert [any(one.first <= at <= one.last for one in windows) for at, _ in points] == is_safe
+    assert since == (windows[-1].first if is_safe[-1] else None)
+
+
+def test_the_times_from_a_rebuild_until_a_backup_with_its_rows_are_not_restorable(life):
+    rebuilt = life.now + 1
+    life.put(replace(life.write(), rebuilt=rebuilt))
+    assert life.catalog.summary(life.name).reaches_back is None
+    covering = life.back_up(rebuilt=rebuilt)
+    spans = [(one.first, one.last) for one in life.catalog.restorable(life.name)]
+    assert spans == [(0.0, rebuilt - 0.000001), (covering.at, covering.at)]

@@ -158,6 +158,14 @@ def test_the_data_count_as_wrong_only_until_the_table_is_ignored() -> None:
     assert [one.comparisons.wrong["db2"].until_ms for one in (state, after)] == [0, 77]
 
 
+def test_backups_are_in_doubt_since_the_last_equal_round_whoever_is_the_odd_one() -> None:
+    assert found(STEADY, db2=Unlike.VALUES, db3=Unlike.DEFINITION).comparisons.wrong.keys() == {"db2"}
+    state = failed_over(found(STEADY, db2=Unlike.VALUES), "db2")
+    state = applied(state, compared(state, TableResult(TABLE, (), {"db1": Unlike.VALUES}), at_ms=77))
+    since = [one.comparisons.wrong["db1"].since_ms for one in (state, found(state, table="a.b", db1=Unlike.COUNT))]
+    assert since == [77, 1], "an earlier primary's rows were the cluster's"
+
+
 def test_a_renamed_table_keeps_its_drift_and_another_new_one_is_cleared() -> None:
     state = failed_over(found(STEADY, db2=Unlike.VALUES), "db2")
     state = applied(state, c.CompareSoon(member="db2", tables=("a.new", "a.renamed", TABLE), occasion=Occasion.MOVED))
