@@ -2105,7 +2105,7 @@ MUTANTS += [
     Mutant(
         "R19: drop a table with triggers", UNATOMIC, "{*copy.exact, *copy.with_triggers}", "{*copy.exact}", LEFT_OUT
     ),
-    Mutant("R19: replay a DROP on another table", UNATOMIC, "|= names & self._copy.exact", "|= set()", LEFT_OUT),
+    Mutant("R19: replay a DROP on another table", UNATOMIC, "|= self.defined & self._copy.exact", "|= set()", LEFT_OUT),
     Mutant(
         "R19: keep a definition that DDL has changed twice",
         "backup/saving/other_rows.py",

@@ -52,7 +52,7 @@ class LaterLog:
     def __init__(self, copy: Dictionary, stored: Callable[[Name], Name]) -> None:
         self.defined, self.overwritten = set[Name](), set[Name]()
         self._copy, self._stored = copy, stored
-        self._newest = {(run.uuid, run.tag): run.last for run in copy.gtids.intervals()}
+        self._gap_ends = {(run.uuid, run.tag, run.first - 1) for run in copy.gtids.intervals()}
         self._gtids = collections.defaultdict[frozenset[Name], GTIDCollector](GTIDCollector)
         self._exists: dict[Name, bool] = {}
         self._needed = set[Name]()  # before the first transaction
@@ -78,10 +78,10 @@ class LaterLog:
             self._note(name, existed=not _NEEDS_NO_TABLE.match(summary), exists=not is_dropped)
         if effect.is_ddl and _DEFINES.match(summary):
             self.defined |= names
-            if gtid.last < self._newest.get((gtid.uuid, gtid.tag), 0):
-                self.overwritten |= names & self._copy.exact
             if like := _LIKE.match(summary):
                 self._likes |= {(name, like[1]) for name in names}
+        if (gtid.uuid, gtid.tag, gtid.last) in self._gap_ends:  # the copy has the next one, and so all DDL before it
+            self.overwritten |= self.defined & self._copy.exact
 
     def _note(self, name: Name, *, existed: bool, exists: bool) -> None:
         if existed and name not in self._exists:

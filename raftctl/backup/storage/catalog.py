@@ -276,7 +276,8 @@ class Catalog:
             if one.outcome is VerificationResult.DIFFERENT and one.history == history and base.at < one.compared_at:
                 why = f"rows have changed without the binary log before {timestamp(one.compared_at)}: {one.why}"
                 yield Doubt(base.at if one.base == base.copy else one.compared_at, why)
-        rebuilds = {it.rebuilt for it in (*self.bases(history), *self._segments.values()) if it.history == history}
+        rebuilds = {segment.rebuilt for segment in self._segments.values() if segment.history == history}
+        rebuilds |= {backup.rebuilt for backup in self.bases(history)}
         if later := [at for at in rebuilds if at > max(base.rebuilt, self.histories[history].began)]:
             risk = "If that was to spread rows that were written without the binary log, the base backup lacks them"
             yield Doubt(min(later), f"a member was rebuilt at {timestamp(min(later))}. {risk}")

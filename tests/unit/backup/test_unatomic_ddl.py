@@ -73,7 +73,8 @@ def test_a_copy_may_have_dropped_a_table_already(transactions, is_behind):
 
 
 def test_a_drop_must_not_hit_the_innodb_table_that_has_since_got_the_name():
-    assert [log_of("DROP TABLE i, m", copied=copied).overwritten for copied in (f"{UUID}:2", "")] == [names("i"), set()]
+    assert log_of("DROP TABLE i, m", "t", copied=f"{UUID}:3").overwritten == names("i")
+    assert not log_of("DROP TABLE i", copied=f"{UUID}:1000001").overwritten, "a group numbers in blocks"
 
 
 @pytest.mark.parametrize(
