@@ -119,8 +119,10 @@ def _is_retried_at_once(troubles: list[Verification]) -> bool:
     *earlier, last = troubles
     if last.outcome is VerificationResult.SKIPPED:  # it could not run, and would not now
         return False
+    if last.is_finding:  # one comparison may condemn many base backups. A later finding is about their replacement
+        return all(trouble.at == last.at for trouble in earlier if trouble.is_finding)
     is_first_failure = not any(trouble.outcome.is_failure for trouble in earlier)
-    came_with_a_new_base = (bool(last.compared_at) and not last.is_promotion) or last.is_finding
+    came_with_a_new_base = bool(last.compared_at) and not last.is_promotion
     return is_first_failure or not came_with_a_new_base
 
 

@@ -99,6 +99,12 @@ def test_a_wrong_backup_makes_a_new_one_due_but_only_once(life):
     assert not life.catalog.verified(life.name).is_due(life.now)
 
 
+def test_several_wrong_backups_make_a_new_one_due_also_after_a_failed_trial(life):
+    tried(life, back_up(life), back_up(life), outcome=VerificationResult.FAILED)
+    assert len(judge(life, wrong=wrong(life))) == 2
+    assert life.catalog.verified(life.name).is_due(life.now)
+
+
 def test_without_a_right_backup_a_restore_is_possible_but_not_promised(life):
     base = back_up(life)
     life.write()
