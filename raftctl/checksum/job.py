@@ -240,6 +240,7 @@ class Job:
         if (why.keys() | who.filters.keys()) & set(absent) and not self._patience.has_passed:
             return True
         gaps = [f"{name}: {why[name]}" for name in absent if name in why]
+        begun = replace(begun, missed=(*begun.missed, *absent))
         self.progress = replace(self.progress, round=_with_gaps(begun, gaps, without=absent))
         return False
 

@@ -66,7 +66,7 @@ class Differing(msgspec.Struct, frozen=True):
 
 
 class WrongData(msgspec.Struct, frozen=True):
-    """The last data of a member that were known to be the wrong ones. This outlasts their rebuild.
+    """The last data of a member that had other rows than the primary. This outlasts their rebuild.
 
     They went wrong after `since_ms`, and were found at `at_ms`. `until_ms`: when they were equal again, or 0."""
 
@@ -103,7 +103,8 @@ class TableResult(msgspec.Struct, frozen=True):
 class Round(msgspec.Struct, frozen=True, kw_only=True):
     """A comparison of all tables. `equal`: the members that took part throughout, without a gap or a difference.
 
-    `gaps`: the first of `gap_count` things that could not be compared. `serial`: as in `TableResult`."""
+    `gaps`: the first of `gap_count` things that could not be compared. `serial`: as in `TableResult`.
+    `missed`: the members that were away for a part of it, so that another round may prove what this one has not."""
 
     began_ms: int
     tables: int = 0
@@ -112,6 +113,7 @@ class Round(msgspec.Struct, frozen=True, kw_only=True):
     gaps: tuple[str, ...] = ()
     gap_count: int = 0
     serial: int = 0
+    missed: tuple[str, ...] = ()
 
 
 class Comparisons(msgspec.Struct, frozen=True, kw_only=True):

@@ -86,7 +86,9 @@ def _record(state: ClusterState, command: c.RecordComparison) -> ClusterState | 
         if _counts(state, result.table):
             known = _with_result(known, result, replicas, command.at_ms)
     if command.round is not None:
-        known = _with_round(known, command.round)
+        others = (name for name, member in state.members.items() if member.mysql and name != state.primary)
+        missed = tuple(name for name in others if name in command.round.missed or name not in replicas)
+        known = _with_round(known, replace(command.round, missed=missed))
     return replace(state, comparisons=known)
 
 

@@ -180,6 +180,7 @@ def test_a_round_without_a_member_names_it_and_proves_nothing_about_it(cluster: 
     cluster.run(begins_round=True)
     known = cluster.log.comparisons
     assert (known.last_round.gaps, known.equal_ms, known.proven_ms["db2"]) == (("db2: away",), 1, 1)
+    assert known.last_round.missed == ("db2",)
 
 
 def test_what_a_filter_drops_or_the_setting_ignores_is_no_difference(cluster: Controllers) -> None:

@@ -151,6 +151,13 @@ def test_all_tables_count_as_equal_only_after_a_round_without_a_gap(flaw, equal_
     assert (state.comparisons.equal_ms, state.comparisons.proven_ms) == (equal_ms, {"db1": 5, "db2": 5})
 
 
+@pytest.mark.parametrize(("there", "missed"), [(("db1", "db2", "db3"), ("db2",)), (("db1", "db2"), ("db2", "db3"))])
+def test_a_round_remembers_who_has_missed_it(there, missed) -> None:
+    command = compared(STEADY, round=Round(began_ms=5, missed=("db2", "removed")))
+    command = replace(command, server_uuids={name: command.server_uuids[name] for name in there})
+    assert applied(STEADY, command).comparisons.last_round.missed == missed
+
+
 def test_the_data_count_as_wrong_only_until_the_table_is_ignored() -> None:
     state = found(STEADY, db2=Unlike.VALUES, equal=("db3",))
     settings = replace(state.settings, checksum_ignore=TABLE)

@@ -49,6 +49,7 @@ MAINTENANCE_SECONDS: Final = 25 * 3600.0  # at the latest; it also follows each 
 RETURN_INTERVALS: Final = 5
 RETURN_SECONDS_MAX: Final = 300.0
 _PAUSES: Final = {Duty.ARCHIVE: (1.0, 30.0), Duty.BASE: (10.0, 3600.0)}
+_ASKING_PAUSES: Final = (3600.0, 7 * 86400.0)
 
 
 @dataclasses.dataclass
@@ -75,7 +76,8 @@ class BackupWatch(Watcher):
         self._jobs = {duty: _Job(Backoff(*_PAUSES[duty]), heard_at=self._context.clock()) for duty in Duty}
         self._told: Summary | None = None  # by this host's archiver
         self._caught_up_at = self._asked_at = 0.0
-        self._question, self._answered = (0, 0), 0  # the serial of the last one asked, with its index in the log
+        self._question = 0, 0, 0  # the last one asked: its serial, its index in the log, and the round before it
+        self._answered, self._asking = 0, Backoff(*_ASKING_PAUSES)
         self._restorable_at = self._context.clock()
         self._tidying = Backoff(SILENCE_SECONDS, MAINTENANCE_SECONDS)
         self.summary: Summary | None = None
@@ -151,26 +153,35 @@ class BackupWatch(Watcher):
         await self._have_compared(order)
 
     async def _have_compared(self, order: Order) -> None:
-        """Ask for the comparison that the last verification of this member needs, unless one is under way."""
+        """Ask for the comparison that the last verification of this member needs, unless one is under way.
+
+        Ask again after a round that this member has missed. A member that lags may miss each, so the pause grows."""
         context, question = self._context, order.summary.verified.question if order.summary else None
         if question is None or question.member != context.me or not order.can_be_compared:
             return
         known, since_ms = context.log.state.comparisons, 1000 * question.since
-        is_compared = known.last_round is not None and known.last_round.began_ms >= since_ms
-        asked, index = self._question
+        last = known.last_round if known.last_round and known.last_round.began_ms >= since_ms else None
+        is_compared = last is not None and context.me not in last.missed
+        asked, index, asked_after_ms = self._question
+        ended_ms = last.began_ms if last else 0
+        asks_again = not question.tables and ended_ms > asked_after_ms and self._asking.is_due(context.clock())
         is_asked = asked == question.serial and context.log.applied_index >= index
         is_open = any(context.me in known.due[name].askers for name in question.tables if name in known.due)
         if is_compared or (question.tables and is_asked and not is_open):
             self._answered = question.serial
-        elif asked != question.serial and (
-            question.tables or self._mysqld.watcher(ComparisonWatch).round_began_ms < since_ms
+        elif (asked != question.serial or asks_again) and (
+            question.tables or self._mysqld.watcher(ComparisonWatch).round_began_ms < max(since_ms, ended_ms + 1)
         ):
             command = CompareSoon(
                 member=context.me, tables=question.tables or (ALL_TABLES,), occasion=Occasion.VERIFICATION
             )
             result = await context.ask_leader(Propose(command))
             if result.applied or result.reason == Rejection.NOTHING_TO_DO:
-                self._question = question.serial, result.index
+                self._question = question.serial, result.index, ended_ms
+                if asked == question.serial:
+                    self._asking.failed(context.clock())
+                else:
+                    self._asking.reset()
 
     async def _remember_time(self, order: Order) -> None:
         """The jobs of a cluster's restore cannot ask this controller."""
