@@ -221,10 +221,10 @@ lists further ones, which only replace a harmful value.
 def requirements() -> str:
     text = """# Requirements for MySQL servers
 
-`raftctl doctor`, `bootstrap` and `member add` check each server against these rows. In `doctor -o json`, a finding has
+`raftctl doctor`, `bootstrap` and `member add` check each server against these rows, and print the fix for each violation. In `doctor -o json`, a finding has
 the row's name in `requirement`. [What hosts need](../start/install.md#what-hosts-need) covers the operating system.
 
-| follows | meaning |
+| consequence | meaning |
 |---|---|
 | repair | `bootstrap` corrects it, and its plan says how. On a host that is set up, `doctor` fails until then, or warns if only a restart is pending |
 | not promotable | the server could not take over safely. The check fails for a data member, and warns for an `async` member |
@@ -244,7 +244,7 @@ These settings need no change: `binlog_row_image`, `binlog_checksum`,
         if all(row.when for section in alike for row in section.rows):
             text += _REPAIRS + "".join(map(_repair, rows.values()))
         else:
-            text += "| name | violated if | why it matters | follows | fix |\n|---|---|---|---|---|\n"
+            text += "| name | violated if | why it matters | consequence |\n|---|---|---|---|\n"
             text += "".join(map(_requirement, rows.values()))
     return text
 
@@ -270,7 +270,7 @@ def _name(by_engine: dict[Engine, Requirement]) -> str:
 def _requirement(by_engine: dict[Engine, Requirement]) -> str:
     row, *_ = by_engine.values()
     follows = row.consequence + ("; refuse a server that is no member yet" if row.refuses_new else "")
-    return f"| {_name(by_engine)} | {row.violated_if} | {row.why} | {follows} | {row.fix} |\n"
+    return f"| {_name(by_engine)} | {row.violated_if} | {row.why} | {follows} |\n"
 
 
 def _repair(by_engine: dict[Engine, Requirement]) -> str:
