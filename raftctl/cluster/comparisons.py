@@ -120,7 +120,8 @@ class Comparisons(msgspec.Struct, frozen=True, kw_only=True):
     """`against`: the primary to which `differing` refers. `serial`: of the last `Due`.
 
     `equal_ms`: when the last round began that found no difference and left no gap. 0 for never.
-    `proven_ms`: for each member, when the last round began in which it was `equal`, or the cluster without any data."""
+    `proven_ms`: for each member, when the last round began in which it was `equal`, or the cluster without any data.
+    `turned_ms`: when the last change of primary began that has promoted a member that differed."""
 
     against: str = ""
     differing: dict[str, Differing] = {}
@@ -130,6 +131,7 @@ class Comparisons(msgspec.Struct, frozen=True, kw_only=True):
     equal_ms: int = 0
     proven_ms: dict[str, int] = {}
     wrong: dict[str, WrongData] = {}
+    turned_ms: int = 0
 
 
 def is_ignored(patterns: str, table: str) -> bool:

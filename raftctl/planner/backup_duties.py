@@ -141,7 +141,7 @@ def order_for(me: str, state: ClusterState, reports: Reports, lineage: Lineage) 
         proven=_proven(state, reports),
         wrong=state.comparisons.wrong,
         served=_served(state),
-        promoted=state.last_change.began_ms / 1000,
+        promoted=state.comparisons.turned_ms / 1000,
     )
 
 

@@ -239,7 +239,7 @@ class Order(msgspec.Struct, frozen=True, kw_only=True):
     `clock_errors`: the primary's, since this controller's start.
     `can_be_compared`: the cluster compares this member with the primary. `answered`: the serial of the last `Question`
     for it that a comparison has dealt with. `proven`, by server UUID, and `wrong`: as in `Comparisons`.
-    `served`: the tables in which an earlier primary had other rows. `promoted`: when the primary last changed."""
+    `served`: the tables in which an earlier primary had other rows. `promoted`: when it was replaced."""
 
     lineage: Lineage
     epoch: int

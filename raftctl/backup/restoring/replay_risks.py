@@ -11,7 +11,7 @@ from raftctl.backup.storage.stored import Base, Unrepeatable
 def replay_risks(catalog: Catalog, route: Route, time: float) -> Iterator[str]:
     """`time`: that of the state to which `route` leads."""
     yield from (doubt.why for doubt in catalog.doubts(route.history, route.base) if doubt.since <= time)
-    met = catalog.unrepeatable_between(route.history, route.base.gtids, route.gtids)
+    met = catalog.unrepeatable_between(route.history, route.base.cloned, route.gtids)
     yield from map(described, {one.hazard: one for one in reversed(met)}.values())
 
 

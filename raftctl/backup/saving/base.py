@@ -82,7 +82,7 @@ def make_base(
     try:
         with site.connect() as conn:
             encrypts_logs, server_uuid = copies.encrypts_logs(conn), variables.read(conn, "server_uuid")
-        with _whole_copy(site, link, aside, progress) as (conn, options, emptied):
+        with _whole_copy(site, link, aside, progress) as (conn, options, emptied, cloned):
             gtids = variables.gtid_executed(conn)
             kept_in = _require_kept(link, gtids, since=order)
             at = link.now()
@@ -97,6 +97,7 @@ def make_base(
                 member=site.member.node,
                 epoch=kept_in.epoch,
                 gtids=gtids,
+                replayed=gtids - cloned,
                 mysql=variables.read(conn, "version"),
                 options=options,
                 emptied=tuple(sorted({*emptied, *map(str, damaged)})),
@@ -130,8 +131,8 @@ def make_base(
 @contextlib.contextmanager
 def _whole_copy(
     site: Site, link: Link, aside: ScratchServer, progress: Progress
-) -> Iterator[tuple[Connection, tuple[str, ...], list[str]]]:
-    """Yield a session on a new copy, the options that the copy needs, and the tables whose rows it lacks."""
+) -> Iterator[tuple[Connection, tuple[str, ...], list[str], GTIDSet]]:
+    """Yield a session on a new copy, its options, the tables whose rows it lacks, and the GTIDs of its CLONE."""
     for attempt in range(1, _CLONES_MAX + 1):
         aside.create()
         drops = _drops(site)
@@ -142,7 +143,7 @@ def _whole_copy(
         with aside.running([*options, copies.WITHOUT_CHANNELS]) as conn:
             copies.forget_source(conn)
             if not ((fresh := other_rows.Fresh.of(conn)).tables or has_dropped):
-                yield conn, options, []
+                yield conn, options, [], fresh.dictionary.gtids
                 return
         try:
             emptied = other_rows.carry(site.connect, aside, fresh, options, progress)
@@ -152,7 +153,7 @@ def _whole_copy(
                 raise
             logger.warning("%s", error)
     with aside.running([*options, copies.WITHOUT_CHANNELS]) as conn:
-        yield conn, options, emptied
+        yield conn, options, emptied, fresh.dictionary.gtids
 
 
 def _drops(site: Site) -> int:

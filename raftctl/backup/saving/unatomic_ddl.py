@@ -101,7 +101,9 @@ class LaterLog:
             is_known = name in definable or self._exists.get(name) is False
             return has_schema and is_known and name not in self._replayed
 
-        groups = (group for group in _joined([*self._gtids, *self._copied()]) if group & self.defined)
+        # A table that has only come and gone may be one of InnoDB, which a view or a foreign key has needed meanwhile.
+        outside = (self._copy.tables - self._copy.exact) | (self._needed - self._copy.tables) | definable
+        groups = (one for one in _joined([*self._gtids, *self._copied()]) if one & self.defined and one & outside)
         tables = frozenset(name for group in groups if all(map(can_be_defined, group)) for name in group)
         return LeftOut(GTIDSet.union_of(one.gtids for names, one in self._gtids.items() if names & tables), tables)
 

@@ -146,7 +146,7 @@ def _due_after_hazard(bases: list[Base], unrepeatable: list[Unrepeatable], wrong
     last = bases[-1]
     recent = (pair for pair in itertools.pairwise(bases) if pair[1].finished > last.finished - _HAZARD_MEMORY_SECONDS)
     made = sum(
-        base.copy in wrong or any(one.first <= base.gtids and not one.is_within(before.gtids) for one in unrepeatable)
+        base.copy in wrong or any(one.first <= base.gtids and not one.is_within(before.cloned) for one in unrepeatable)
         for before, base in recent
     )
     pause = max(last.finished - last.at, _HAZARD_PAUSE_SECONDS) * 4.0 ** min(made - 1, _DOUBLINGS_MAX)
@@ -301,7 +301,7 @@ class Catalog:
         bases = sorted(bases, key=lambda backup: backup.gtids.count())[::-1]
         right = [backup for backup in bases if self.is_wrong(bases[0]) and not self.is_wrong(backup)]
         fuller = [backup for backup in bases if backup.missed < bases[0].missed and self._may_stand_in(backup)] + right
-        fuller = [backup for backup in fuller if not self.unrepeatable_between(history, backup.gtids, bases[0].gtids)]
+        fuller = [one for one in fuller if not self.unrepeatable_between(history, one.cloned, bases[0].gtids)]
         fuller.sort(key=lambda backup: len(backup.missed))
         return next(filter(None, (self._route_from(base, history, gtids) for base in (*fuller, bases[0]))), None)
 
@@ -352,7 +352,7 @@ class Catalog:
         """Return when each hazard or doubt begins, and the time of the base backup that is past it."""
         bases = [base for base in self.usable_bases(history) if not self.is_wrong(base)]
         found = [
-            (one.since, min((base.at for base in bases if one.is_within(base.gtids)), default=math.inf))
+            (one.since, min((base.at for base in bases if one.is_within(base.cloned)), default=math.inf))
             for one in self.unrepeatable(history)
         ]
         start, in_turn = self.histories[history], [base for base in bases if base.history == history]
@@ -369,7 +369,7 @@ class Catalog:
         is_reached = any(archived <= window.gtids for window in self.windows(history))
         unrepeatable = self.unrepeatable(history)
         right = [base for base in reversed(bases) if not self.is_wrong(base)]
-        ahead = [one for one in unrepeatable if not any(one.is_within(base.gtids) for base in right)]
+        ahead = [one for one in unrepeatable if not any(one.is_within(base.cloned) for base in right)]
         past = [base for base in bases if base.finished <= now + _FUTURE_SECONDS]
         own = [base for base in past if base.history == history]
         due = (_retry_at(past), _due_after_hazard(past, unrepeatable, self._wrong) if ahead and past else None)
@@ -576,6 +576,7 @@ class Catalog:
         ]
         kept = {item.copy if isinstance(item, Base) else item.name for item in needed}
         claimed = {base.copy: base for base in self.bases()}
+        oldest = min((item.at for item in needed if isinstance(item, Base)), default=math.inf)
 
         def is_expired(item: AnyStored) -> bool:
             if isinstance(item, Copy):
@@ -584,7 +585,9 @@ class Catalog:
             if isinstance(item, BackupHistory | ServerSettings) or item.history not in self.histories.keys() - spared:
                 return False
             if isinstance(item, Verification):
-                return item.at < now - keep_seconds and item.base not in kept and item.serial < max(passed, default=0)
+                is_a_doubt = item.outcome is VerificationResult.DIFFERENT and oldest < item.compared_at
+                is_needed = item.base in kept or is_a_doubt
+                return item.at < now - keep_seconds and not is_needed and item.serial < max(passed, default=0)
             if isinstance(item, Base):
                 return item.copy not in kept
             return item.name not in kept or self._is_outgrown(item, now)

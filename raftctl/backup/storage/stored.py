@@ -61,7 +61,7 @@ class Base(Stored, frozen=True, kw_only=True, tag="base"):
     `settings`: the name of its `ServerSettings`. `rebuilt`: as in `Order`, if it has the rows of that rebuild.
     `verification`: the serial of the one that is to follow it, 0 for none.
     `mysql`, `server_uuid`: the member's. `primary_mysql`: the version that wrote the binary log at that time. A base
-    backup may have only the first."""
+    backup may have only the first. `replayed`: those of `gtids` that the copy has got by a replay after its CLONE."""
 
     history: str
     copy: str
@@ -84,6 +84,12 @@ class Base(Stored, frozen=True, kw_only=True, tag="base"):
     primary_mysql: str = ""
     has_other_engines: bool = False
     uncopyable: tuple[str, ...] = ()
+    replayed: GTIDSet = GTIDSet()
+
+    @property
+    def cloned(self) -> GTIDSet:
+        """The transactions whose rows are the member's own. Only these end a hazard."""
+        return self.gtids - self.replayed
 
     @property
     def missed(self) -> frozenset[str]:

@@ -122,8 +122,8 @@ def _with_finding(
     known = replace(known, differing=known.differing | {name: Differing(uuid, _with(tables, table, drift))})
     if drift is Drift.DEFINED:
         return known
-    # Whoever is the odd one, a backup must have the primary's rows. An earlier primary's were right until now.
-    since_ms = at_ms if drift is Drift.SERVED else known.proven_ms.get(name, 0)
+    # Whoever is the odd one, a backup must have the primary's rows. An earlier primary's were right until it went.
+    since_ms = known.turned_ms if drift is Drift.SERVED else known.proven_ms.get(name, 0)
     if wrong is None or wrong.server_uuid != uuid or wrong.until_ms:
         wrong = WrongData(uuid, (), since_ms, at_ms, is_rewritten=True)
     wrong = replace(wrong, since_ms=min(wrong.since_ms, since_ms))
@@ -235,7 +235,8 @@ def _turned_around(state: ClusterState, known: Comparisons) -> Comparisons:
             tables = _with(tables, table, _opposite(drift, theirs.tables.get(table)))
         differing[name] = replace(theirs, tables=tables)
     wrong = {name: one for name, one in known.wrong.items() if name != state.primary}  # its rows are the cluster's now
-    turned = replace(known, against=state.primary, differing=differing, wrong=wrong)
+    began_ms = state.last_change.began_ms
+    turned = replace(known, against=state.primary, differing=differing, wrong=wrong, turned_ms=began_ms)
     return _with_due(turned, own.tables, Occasion.OUTDATED, state.primary)
 
 

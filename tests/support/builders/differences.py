@@ -31,7 +31,7 @@ def soon(state: ClusterState, occasion: Occasion, by: str = "db1") -> ClusterSta
     return applied(state, c.CompareSoon(member=by, tables=(TABLE,), occasion=occasion))
 
 
-def failed_over(state: ClusterState, target: str) -> ClusterState:
-    state = applied(state, c.BeginFailover(based_on=state.version, cause=c.Cause.REQUESTED))
+def failed_over(state: ClusterState, target: str, at_ms: int = 0) -> ClusterState:
+    state = applied(state, c.BeginFailover(based_on=state.version, cause=c.Cause.REQUESTED, at_ms=at_ms))
     state = applied(state, a_promote(state, target=target))
     return applied(state, c.CompletePromotion(based_on=state.version))

@@ -121,6 +121,15 @@ def test_base_backup_that_was_copied_before_the_statement_does_not_count(life):
     assert (life.catalog.summary(life.name).hazard, len(windows(life))) == (Hazard.IMPORT, 1)
 
 
+def test_base_backup_that_has_replayed_the_statement_does_not_count(life):
+    life.write(hazard=Hazard.IMPORT)
+    base = life.back_up(replayed=gtids(len(life.rows)) - gtids(10))
+    assert from_tags(base.snapshot, tags_of(base)) == base
+    assert (life.catalog.summary(life.name).hazard, len(windows(life))) == (Hazard.IMPORT, 1)
+    route = life.catalog.route(life.name, base.gtids)
+    assert (route.base, len(list(replay_risks(life.catalog, route, life.now)))) == (base, 1)
+
+
 @pytest.mark.parametrize(("seconds", "most"), [(1.0, 7), (2 * HOUR, 3)])
 def test_statements_all_day_cause_few_base_backups(life, seconds, most):
     while life.now < 3 * DAY:

@@ -54,6 +54,7 @@ def test_what_is_left_out(transactions, definable, numbers, tables):
         ["INSERT INTO i SELECT * FROM m", "DROP TABLE m"],
         ["DROP DATABASE d", "CREATE DATABASE d", "CREATE TABLE m (v INT)"],
         ["CREATE TABLE later.x (v INT)"],
+        ["CREATE TABLE p (v INT)", "CREATE VIEW v AS SELECT * FROM p", "DROP VIEW v", "DROP TABLE p"],
     ],
 )
 def test_all_else_is_replayed(transactions):

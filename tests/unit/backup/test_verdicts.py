@@ -201,6 +201,14 @@ def test_the_promotion_of_a_member_that_differs_outdates_the_backups_from_then_o
     assert (risks_now(life), judge(life, served=served, promoted=promoted)) == ([], [])
 
 
+def test_the_note_of_such_a_promotion_lasts_as_long_as_an_earlier_backup(life):
+    back_up(life, "uuid of db1")
+    (noted,) = judge(life, served=TABLES, promoted=life.now + 0.5)
+    tried(life, second := back_up(life, "uuid of db2"), back_up(life, "uuid of db2"))
+    assert noted not in life.catalog.expired(life.name, now=life.now, keep_seconds=life.now - second.at + 1)
+    assert noted in life.catalog.expired(life.name, now=life.now, keep_seconds=life.now - second.at - 1)
+
+
 def test_a_hazard_causes_few_backups_while_only_a_member_that_differs_can_make_them(life):
     back_up(life)
     life.write(hazard=Hazard.NUMBERING)

@@ -167,10 +167,15 @@ def test_the_data_count_as_wrong_only_until_the_table_is_ignored() -> None:
 
 def test_backups_are_in_doubt_since_the_last_equal_round_whoever_is_the_odd_one() -> None:
     assert found(STEADY, db2=Unlike.VALUES, db3=Unlike.DEFINITION).comparisons.wrong.keys() == {"db2"}
-    state = failed_over(found(STEADY, db2=Unlike.VALUES), "db2")
+    state = failed_over(found(STEADY, db2=Unlike.VALUES), "db2", at_ms=50)
     state = applied(state, compared(state, TableResult(TABLE, (), {"db1": Unlike.VALUES}), at_ms=77))
     since = [one.comparisons.wrong["db1"].since_ms for one in (state, found(state, table="a.b", db1=Unlike.COUNT))]
-    assert since == [77, 1], "an earlier primary's rows were the cluster's"
+    assert since == [50, 1], "an earlier primary's rows were the cluster's until its failover"
+
+
+def test_a_change_between_equal_members_is_no_promotion_of_one_that_differs() -> None:
+    state = failed_over(found(STEADY, db3=Unlike.VALUES, equal=("db2",)), "db2", at_ms=50)
+    assert state.comparisons.turned_ms == 0
 
 
 def test_a_renamed_table_keeps_its_drift_and_another_new_one_is_cleared() -> None:
