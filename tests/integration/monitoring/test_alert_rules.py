@@ -173,7 +173,11 @@ STORIES = {
 }
 
 
-AFTER_HOURS = {IssueCode.BACKUP_OUTDATED: "RaftctlBackupOutdated", IssueCode.RESTORE_BLOCKED: "RaftctlRestoreBlocked"}
+AFTER_HOURS = {
+    IssueCode.BACKUP_OUTDATED: "RaftctlBackupOutdated",
+    IssueCode.RESTORE_BLOCKED: "RaftctlRestoreBlocked",
+    IssueCode.RESTORED_SERVER: "RaftctlRestoredServer",
+}
 
 
 @pytest.mark.parametrize("story", STORIES)

@@ -280,7 +280,7 @@ def frozen_at(source, action):
 
 def test_a_switchover_goes_ahead_and_fails_the_copy(stage, source):
     with copy_of(stage, source, "big", again=True) as copy, frozen_at(source, stage.switch_over) as progress:
-        with pytest.raises(RaftctlError, match="ERROR"):
+        with pytest.raises(RaftctlError, match=r"MySQL error \d+"):
             copy.run(progress)
         stage.wait_equal(stage.healthy_primary())
 
