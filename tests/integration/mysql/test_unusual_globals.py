@@ -356,7 +356,8 @@ def test_an_ipv6_address_replicates_but_cannot_be_cloned_from(pair: list[MySQLMe
         assert not seen.offline_mode
 
 
-def test_errors_show_the_servers_message_without_the_password(pair: list[MySQLMember]) -> None:
+def test_errors_show_the_servers_message_without_the_password(pair: list[MySQLMember], caplog) -> None:
+    caplog.set_level("INFO", logger="raftctl.mysql.full_texts")
     db1, db2 = pair
     password = Secret("Zq'7\\Xj\"" * 20)
     source = dataclasses.replace(db1.as_source_of(db2), password=password)
@@ -364,11 +365,13 @@ def test_errors_show_the_servers_message_without_the_password(pair: list[MySQLMe
         for shown, call in (
             ("Access denied", lambda: clone_from(admin, source, clear(NOTHING), timeout=DEADLINE_S)),
             ("32 characters", lambda: replica.point_to(admin, source, timeout=DEADLINE_S)),
-            (r"near 'WRONG '\*\*\*'", lambda: admin.execute("CLONE WRONG %s", (password,))),
+            ("MySQL error 1064", lambda: admin.execute("CLONE WRONG %s", (password,))),
         ):
             with pytest.raises(MySQLError, match=shown) as error:
                 call()
             assert not {"Zq", "Xj"} & {str(error.value).partition(": ")[2][i : i + 2] for i in range(500)}
+    (full,) = (record.args[0] for record in caplog.records if "1064" in record.getMessage())
+    assert ("near 'WRONG '***'" in full, "Zq" in full, "Xj" in full) == (True, False, False)
     follow(db2, db1)
 
 
