@@ -101,7 +101,8 @@ def test_a_sync_does_not_grow_with_the_backlog(mysqld_factory):
             with recorded_syncs() as synced:
                 relay_log.sync_relay_logs(admin, timeout=DEADLINE_S)
             files = relay_log.locate(admin).files()
-            assert [one.path for one in synced[:-1]] == (files if rotations == 5 else files[-1 - rotations :])
+            expected = files if rotations == 5 else files[-1 - rotations :]
+            assert [one.path for one in synced[:-1]] == [*expected, files[0].with_suffix(".index")]
 
 
 def test_the_mark_lasts_as_long_as_unsynced_commits(standing, tmp_path):
