@@ -20,6 +20,7 @@ from raftctl.controller.flusher.flusher import CONNECTIONS_MAX
 from raftctl.controller.flusher.link import FlusherLink
 from raftctl.controller.flusher.protocol import PROGRAM, FlusherFiles, Orders, Question, ask, write_orders
 from raftctl.mysql.replication.flusher_address import PORT, address_for
+from tests.shards.tracer import LINES_VARIABLE
 from tests.support.builders.flushed_log import REQUEST_FOR_TLS, SECONDS, RelayFiles, read_exactly, record
 from tests.support.waiting import wait_until
 
@@ -149,7 +150,8 @@ def test_after_a_hang_up_the_source_has_no_connection(host, is_frozen):
     assert source.recv(1) == b""
 
 
-def test_its_memory_does_not_grow_with_a_transaction(host):
+def test_its_memory_does_not_grow_with_a_transaction(host, monkeypatch):
+    monkeypatch.delenv(LINES_VARIABLE, raising=False)  # a shard would load coverage.py into the process
     host.start()
     receiver, source = host.connect()
     sending = threading.Thread(target=lambda: [source.sendall(bytes(1 << 20)) for _ in range(200)])
