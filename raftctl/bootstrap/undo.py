@@ -114,6 +114,7 @@ class _Undo:
         self._each(ServerChange.put_values_back, [primary])
         if absent:
             self._each(ServerChange.reopen, [primary])  # writes do not wait for a crash recovery
+            self._each(_release_commits, [primary])
             returned = self._restore_settings_on_return(absent)
             check = partial(ServerChange.require_follower, primary=primary, is_certain=False, has_restarted=True)
             diverged = self._each(check, [server for server in returned if server.before.has_source])

@@ -72,6 +72,7 @@ def simulated(monkeypatch):
         monkeypatch.setattr(server_change, name, MagicMock())
     monkeypatch.setattr(server_change, "write_gate", lambda server: contextlib.nullcontext(("gate", server)))
     monkeypatch.setattr(ServerChange, "tidy_up", lambda _: None)
+    monkeypatch.setattr(undo, "release_waiting_commits", lambda server, **_: server.values.update(released="ON"))
     monkeypatch.setattr(undo, "_state", lambda server: server.host.name)
 
 
@@ -95,6 +96,14 @@ def away(replica, attempts):
     replica.connect = MagicMock(side_effect=itertools.chain(errors, itertools.repeat(replica.connect())))
     replica.receives = False
     return replica
+
+
+def test_a_waiting_commit_does_not_wait_for_a_replica_that_is_down(monkeypatch):
+    primary, replica = Server("db1", is_replica=False, plugins=NEW), away(Server("db2", plugins=NEW), 2)
+    seen = []
+    replica.wait_for_return = lambda _: seen.append(primary.values.get("released"))
+    undo.put_back([], primary, [replica], may_be_formed=False)
+    assert seen == ["ON"]
 
 
 @pytest.mark.parametrize(("executed", "read_only"), [("A:1-9", "OFF"), ("A:1-9,B:1", "ON")])
