@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from typing import Final
 
 import raftctl
-from raftctl import errors, socket_owner, waiting
+from raftctl import advice, errors, socket_owner, waiting
 from raftctl.bootstrap.install.system import recent_python
 from raftctl.hosts import base, held_process, pidfds, services
 from raftctl.hosts.programs import program_source
@@ -22,6 +22,7 @@ from raftctl.waiting import COMMAND_SECONDS
 # Each of these imports only the standard library and those before it.
 _KILL_MODULES: Final = (
     raftctl,
+    advice,
     errors,
     waiting,
     socket_owner,

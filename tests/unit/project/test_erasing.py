@@ -224,7 +224,8 @@ def goes_around(file, part):
     calls = [node for node in ast.walk(part) if isinstance(node, ast.Call)]
     prose = [node for node in ast.walk(part) if isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant)]
     gated = [call for call in calls if ast.unparse(call.func) in ("erase", "erasing.erase")]
-    exempt = {id(inner) for node in (*gated, *prose) for inner in ast.walk(node)}
+    advised = [call for call in calls if ast.unparse(call.func) == "Advice"]  # for a person to run
+    exempt = {id(inner) for node in (*gated, *prose, *advised) for inner in ast.walk(node)}
     has_clearance = isinstance(part, ast.FunctionDef) and "Clearance" in ast.unparse(part.args)
     for node in ast.walk(part):
         if isinstance(node, ast.Constant) and isinstance(node.value, str) and id(node) not in exempt:

@@ -37,7 +37,7 @@ from raftctl.member_files.layout import HostLayout
 from raftctl.migrations.files import former_copies
 from raftctl.planner.backup_duties import last_rebuild, lineage_of, order_for
 from raftctl.planner.evidence.cluster_time import SAME_ERROR_SECONDS, PrimaryClockLog
-from raftctl.reports.backups import BackupReport, Duty, JobStatus, Order, Schedule, Summary
+from raftctl.reports.backups import BackupReport, Duty, JobStatus, Order, Question, Schedule, Summary
 from raftctl.reports.facts import MemberReport
 
 logger = logging.getLogger(__name__)
@@ -172,16 +172,18 @@ class BackupWatch(Watcher):
         elif (asked != question.serial or asks_again) and (
             question.tables or self._mysqld.watcher(ComparisonWatch).round_began_ms < max(since_ms, ended_ms + 1)
         ):
-            command = CompareSoon(
-                member=context.me, tables=question.tables or (ALL_TABLES,), occasion=Occasion.VERIFICATION
-            )
-            result = await context.ask_leader(Propose(command))
-            if result.applied or result.reason == Rejection.NOTHING_TO_DO:
-                self._question = question.serial, result.index, ended_ms
-                if asked == question.serial:
-                    self._asking.failed(context.clock())
-                else:
-                    self._asking.reset()
+            await self._ask_for_comparison(question, ended_ms)
+
+    async def _ask_for_comparison(self, question: Question, last_round_ms: int) -> None:
+        context, tables = self._context, question.tables or (ALL_TABLES,)
+        command = CompareSoon(member=context.me, tables=tables, occasion=Occasion.VERIFICATION)
+        result = await context.ask_leader(Propose(command))
+        if result.applied or result.reason == Rejection.NOTHING_TO_DO:
+            if self._question[0] == question.serial:
+                self._asking.failed(context.clock())
+            else:
+                self._asking.reset()
+            self._question = question.serial, result.index, last_round_ms
 
     async def _remember_time(self, order: Order) -> None:
         """The jobs of a cluster's restore cannot ask this controller."""
