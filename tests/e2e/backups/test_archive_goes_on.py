@@ -118,7 +118,8 @@ def test_gap_is_reported_and_a_base_backup_follows(stage, tmp_path):
             conn.execute("PURGE BINARY LOGS TO %s", (conn.query("SHOW BINARY LOGS")[-1]["Log_name"],))
             return variables.gtid_purged(conn) == variables.gtid_executed(conn)
 
-    primary, bases = stage.healthy_primary(), wait_until_restorable(stage, tmp_path)[0].bases()
+    primary, (catalog, _) = stage.healthy_primary(), wait_until_restorable(stage, tmp_path)
+    bases, windows = catalog.bases(), catalog.restorable(catalog.current().history)  # a rebuild has split one
     with repository_away(stage):
         with stage.writing():
             pass
@@ -128,7 +129,7 @@ def test_gap_is_reported_and_a_base_backup_follows(stage, tmp_path):
     wait_until_restorable(stage, tmp_path)
     stage.wait_healthy()
     listed = json.loads(stage.raftctl("backup", "list", "-o", "json").stdout)
-    assert (len(listed["backups"]), len(listed["windows"])) == (len(bases) + 1, 2)
+    assert (len(listed["backups"]), len(listed["windows"])) == (len(bases) + 1, len(windows) + 1)
 
 
 @pytest.mark.only_engine("semi-sync")
