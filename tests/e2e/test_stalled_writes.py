@@ -116,7 +116,9 @@ def test_an_overloaded_primary_is_not_replaced(either):
 
 
 def test_a_new_primary_may_apply_a_large_transaction_for_long(either):
-    """Only the replicas have the costly constraint, and the old primary returns while they work."""
+    """Only the replicas have the costly constraint. In a group, the old primary returns while they work.
+
+    With semi-sync it would then take over again, which `test_long_statements.py` shows."""
     primary, replicas = roles(either)
     table = f"`{either.database}`.applied"
     sql(either, primary, f"CREATE TABLE {table} (id INT PRIMARY KEY)")
@@ -133,10 +135,12 @@ def test_a_new_primary_may_apply_a_large_transaction_for_long(either):
     either.sandbox.kill(primary, Target.HOST)
     either.wait(lambda s: s.quorum.ok and s.leader != primary, "the others have a leader")
     wait_until(lambda: elected(either, replicas), what="a replica is chosen", timeout=60)
+    if before.group_mode is None:
+        either.wait(lambda s: any(row.mysql and row.mysql.writable for row in s.members), "it opens", timeout=400)
     either.sandbox.start(primary, Target.HOST)
 
     after = either.wait(lambda s: s.health == "ok", "all have applied it", timeout=400)
-    # A replica that has applied it sooner takes over. The old primary, which was ready all along, must not.
+    # A replica that has applied it sooner takes over.
     later = [one for one in either.history() if one.epoch == before.epoch + 2 and one.member in replicas]
     was_faster = any(one.detail.get("cause") == "promotion-stuck" for one in later)
     assert (after.primary in replicas, after.epoch) == (True, before.epoch + 1 + was_faster), either.story()
