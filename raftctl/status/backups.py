@@ -145,7 +145,7 @@ class _Backups:
         if verified.outcome is VerificationResult.IRREPARABLE:
             yield Issue(IssueCode.REPOSITORY_DAMAGED, None, f"a new base backup cannot be read back: {verified.why}")
         elif verified.outcome.is_failure:
-            yield Issue(IssueCode.VERIFICATION_FAILED, None, f"a trial restore has failed: {verified.why}")
+            yield Issue(IssueCode.VERIFICATION_FAILED, None, f"the backups are in doubt: {verified.why}")
         elif verified.outcome is VerificationResult.SKIPPED or (
             verified.is_unfinished and not (row.backing_up or row.maintaining)
         ):

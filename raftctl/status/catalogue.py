@@ -1096,8 +1096,8 @@ class IssueCode(enum.StrEnum):
     )
     VERIFICATION_FAILED = Entry(
         "verification-failed",
-        meaning="the last trial restore has failed, or gave other rows than the next base backup has. It ends when a "
-        "later one passes",
+        meaning="the last trial restore has failed or gave other rows, or a base backup lacks the primary's rows. "
+        "It ends when a later trial passes",
         topics=(Topic.BACKUP,),
         advice=Advice(
             "raftctl repairs the repository, makes a new base backup, and tries again. If that has failed too, ",
