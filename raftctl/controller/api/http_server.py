@@ -1,23 +1,19 @@
-"""Import aiohttp's server without loading the system's CA certificates.
+"""Import aiohttp's server without its HTTP client.
 
-Importing aiohttp also imports its HTTP client, which loads these certificates at once. raftctl does not use that
-client. Without the certificates, the controller needs 2 MB less memory and starts earlier."""
+The package imports the client at once, and that loads the system's CA certificates. raftctl does not use it. Without
+it, the controller needs 4 MB less memory and starts earlier."""
 
 from __future__ import annotations
 
-import os
-from typing import Final
+import sys
 
-_AUTHORITIES: Final = "SSL_CERT_FILE"  # OpenSSL reads this variable
-
-_before = os.environ.get(_AUTHORITIES)
-os.environ[_AUTHORITIES] = os.devnull
+_before = sys.get_lazy_imports()
+sys.set_lazy_imports_filter(lambda importer, *_: importer == "aiohttp")
+sys.set_lazy_imports("all")
 try:
     from aiohttp import web
 finally:
-    if _before is None:
-        del os.environ[_AUTHORITIES]
-    else:
-        os.environ[_AUTHORITIES] = _before
+    sys.set_lazy_imports(_before)
+    sys.set_lazy_imports_filter(None)
 
 __all__ = ["web"]

@@ -109,13 +109,13 @@ class Exporter:
 
     Anybody may scrape, and a status asks every controller. So scrapes share one status for a moment."""
 
-    def __init__(self, node: Node, status: Callable[[], Awaitable[ClusterStatus]]) -> None:
+    def __init__(self, node: Node, status: Callable[[], Awaitable[ClusterStatus]], started: float) -> None:
         self._node = node
         self._build_status = status
         self._building = asyncio.Lock()
         self._status: ClusterStatus | None = None
         self._status_until = -math.inf
-        self._started = clock.now()
+        self._started = started
         self._counter: FailoverCounter | None = None
         self._failovers = Failovers()
 

@@ -16,6 +16,7 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import asdict
 
+from raftctl.client.api import RESTORING
 from raftctl.cluster import commands as c
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.cluster.commands import AnyCommand, ChangeSettings, InitCluster
@@ -52,7 +53,7 @@ from raftctl.cluster.settings.defaults import CHOOSABLE, differing
 from raftctl.cluster.settings.timers import asked_for
 from raftctl.cluster.settings.zones import by_zone
 from raftctl.cluster.state import ClusterState, Member, Settings
-from raftctl.controller.api import authority, metrics
+from raftctl.controller.api import authority
 from raftctl.controller.api.authority import Caller
 from raftctl.controller.api.http_server import web
 from raftctl.controller.api.role import RoleWatch, duration_in, is_healthy_replica
@@ -71,6 +72,7 @@ from raftctl.controller.coordination.messages import (
     refused,
 )
 from raftctl.controller.node import Node
+from raftctl.controller.process import clock
 from raftctl.controller.process.log_lines import STRANGERS
 from raftctl.controller.watchers.replication.rehearsals import RehearsalWatch
 from raftctl.controller.watchers.sources.findings import SourceFindingsWatch
@@ -88,10 +90,11 @@ from raftctl.planner.refusal import not_now
 from raftctl.reports.facts import FaultTolerance, MemberFacts
 from raftctl.reports.sources import SourceRecord
 from raftctl.secret import Secret
-from raftctl.status.build import build_status
-from raftctl.status.evidence import RESTORING, Answer
-from raftctl.status.model import ClusterStatus
 from raftctl.tls import Subject, authorities, peer_subject
+lazy from raftctl.controller.api import metrics
+lazy from raftctl.status.build import build_status
+lazy from raftctl.status.evidence import Answer
+lazy from raftctl.status.model import ClusterStatus
 
 logger = logging.getLogger(__name__)
 strangers = logging.getLogger(STRANGERS)
@@ -122,7 +125,8 @@ class Api:
         self._node = node
         self._roles = RoleWatch(node)
         self._foreseen: tuple[object, float, FaultTolerance] | None = None
-        self._exporter = metrics.Exporter(node, self._status)
+        self._started = clock.now()
+        self._exporter: metrics.Exporter | None = None
 
     def application(self) -> web.Application:
         app = web.Application(
@@ -252,7 +256,15 @@ class Api:
         return _health(bool(status.leader), f"{self._node.name}: {status.role.value}", "no leader")
 
     async def metrics(self, _: web.Request) -> web.Response:
-        return web.Response(body=await self._exporter.scrape(), headers={"Content-Type": metrics.CONTENT_TYPE})
+        exporter = await self._load_monitoring()
+        return web.Response(body=await exporter.scrape(), headers={"Content-Type": metrics.CONTENT_TYPE})
+
+    async def _load_monitoring(self) -> metrics.Exporter:
+        """The code for status and metrics takes 3 MB, so the first request imports it. Raft must not wait for that."""
+        if self._exporter is None:
+            await asyncio.to_thread(lambda: (metrics, build_status))
+        self._exporter = self._exporter or metrics.Exporter(self._node, self._status, self._started)
+        return self._exporter
 
     # --- reads -----------------------------------------------------------------------------------------
 
@@ -262,6 +274,7 @@ class Api:
         return _json(self._node.facts())
 
     async def status(self, _: web.Request) -> web.Response:
+        await self._load_monitoring()
         return _json(await self._status())
 
     async def _status(self) -> ClusterStatus:

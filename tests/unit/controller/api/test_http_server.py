@@ -2,27 +2,18 @@
 
 from __future__ import annotations
 
-import os
 import subprocess
 import sys
-from pathlib import Path
 
-from tests.support.builders.peer_certificates import new_authority
-
-PROGRAM = """
-import os
+UNUSED = ("aiohttp.connector", "prometheus_client", "raftctl.status.build")
+PROGRAM = f"""
+import sys
 import raftctl.controller.main
-from aiohttp import connector
-print(connector._SSL_CONTEXT_VERIFIED.cert_store_stats()["x509"], os.environ["SSL_CERT_FILE"])
+print([name for name in {UNUSED} if name in sys.modules], sys.get_lazy_imports(), sys.get_lazy_imports_filter())
 """
 
 
-def test_the_http_server_loads_no_certificate_authorities_of_the_system(tmp_path: Path) -> None:
-    """They would cost 2 MB. The variable that prevents it is restored, because hooks inherit it."""
-    authorities = tmp_path / "authorities.pem"
-    authorities.write_bytes(new_authority().certificate)
-    environment = os.environ | {"SSL_CERT_FILE": str(authorities)}
-    done = subprocess.run(
-        [sys.executable, "-c", PROGRAM], env=environment, capture_output=True, text=True, timeout=60, check=False
-    )
-    assert done.stdout.split() == ["0", str(authorities)], done.stderr
+def test_a_controller_starts_without_the_http_client_and_the_code_for_metrics() -> None:
+    """The client would load the system's CA certificates."""
+    done = subprocess.run([sys.executable, "-c", PROGRAM], capture_output=True, text=True, timeout=60, check=False)
+    assert done.stdout.split() == ["[]", "normal", "None"], done.stderr
