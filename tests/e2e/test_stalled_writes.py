@@ -225,11 +225,16 @@ def test_writes_go_on_after_a_primary_has_stopped_reading_acknowledgements(eithe
 
 
 def test_a_primary_whose_redo_log_is_full_is_critical_and_then_replaced(either):
+    """In a group, a failover would kill mysqld. So raftctl first ends its sessions, and that frees the redo log."""
     primary, _ = roles(either)
     with either.writing() as writer, full_redo_log(either, primary, primary):
         stalled = either.wait(lambda s: "writes-stalled" in codes(s), "the stall is shown")
         assert (stalled.health, stalled.failures_tolerated) == ("critical", 0)
-        either.wait_new_primary(primary)
+        if stalled.group_mode is None:
+            either.wait_new_primary(primary)
+        else:
+            assert either.wait_for_entries("sessions-ended", primary)
+            assert either.wait_healthy().epoch == stalled.epoch
         assert writer.wait_for(20, 60)
     either.verify(writer)
 
