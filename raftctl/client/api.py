@@ -38,7 +38,6 @@ CONNECT_SECONDS_MAX = 2.0  # leaves time to ask another member if a host is down
 ONE_ANSWER_SECONDS = 2.0  # per member, if several are asked one after the other
 LEADER_SECONDS = 5.0  # keep asking for the leader this long: an election takes a second or two
 ASK_AGAIN_SECONDS = 0.1
-RESTORING = "restoring"  # the reason with which a controller refuses all requests during a restore
 ANSWER_BYTES_MAX = 16 << 20
 UNKNOWN_MEMBER = "unknown-member"  # a value of planner.refusal.Reason
 HUNG_UP = "hung-up"  # the controller has ended the connection instead of an answer

@@ -17,7 +17,7 @@ import msgspec
 from raftctl import presence, tls
 from raftctl.advice import joined
 from raftctl.client import refusals
-from raftctl.client.api import HUNG_UP, RESTORING, ApiClient, CallError, in_parallel
+from raftctl.client.api import HUNG_UP, ApiClient, CallError, in_parallel
 from raftctl.client.credential import ASK_AGAIN, CredentialError
 from raftctl.client.dial import dial_from_host
 from raftctl.client.known_servers import known_members, known_servers, with_known_ports
@@ -37,7 +37,7 @@ from raftctl.reports.clocks import CLOCK_FIX, FAR_OFF_SECONDS
 from raftctl.reports.facts import MemberFacts, MySQLFacts
 from raftctl.status.build import build_status
 from raftctl.status.clocks import best_informed
-from raftctl.status.evidence import Answer, DirectAnswer
+from raftctl.status.evidence import RESTORING, Answer, DirectAnswer
 from raftctl.status.issues import contact_remark
 from raftctl.status.model import ClusterStatus, Issue, IssueCode, MemberRow
 from raftctl.waiting import POLL_SECONDS, Deadline, in_background

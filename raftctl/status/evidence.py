@@ -25,6 +25,7 @@ class DirectAnswer(msgspec.Struct, frozen=True):
     clock_ahead_seconds: float = 0.0
 
 
+RESTORING = "restoring"  # the reason with which a controller refuses all requests during a restore
 Answer = MemberFacts | DirectAnswer | str  # str: one line that says why the controller did not answer
 
 # In these states the last observation is no longer valid.

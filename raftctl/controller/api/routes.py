@@ -16,7 +16,6 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import asdict
 
-from raftctl.client.api import RESTORING
 from raftctl.cluster import commands as c
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.cluster.commands import AnyCommand, ChangeSettings, InitCluster
@@ -90,11 +89,11 @@ from raftctl.planner.refusal import not_now
 from raftctl.reports.facts import FaultTolerance, MemberFacts
 from raftctl.reports.sources import SourceRecord
 from raftctl.secret import Secret
+from raftctl.status.build import build_status
+from raftctl.status.evidence import RESTORING, Answer
+from raftctl.status.model import ClusterStatus
 from raftctl.tls import Subject, authorities, peer_subject
 lazy from raftctl.controller.api import metrics
-lazy from raftctl.status.build import build_status
-lazy from raftctl.status.evidence import Answer
-lazy from raftctl.status.model import ClusterStatus
 
 logger = logging.getLogger(__name__)
 strangers = logging.getLogger(STRANGERS)
@@ -256,15 +255,11 @@ class Api:
         return _health(bool(status.leader), f"{self._node.name}: {status.role.value}", "no leader")
 
     async def metrics(self, _: web.Request) -> web.Response:
-        exporter = await self._load_monitoring()
-        return web.Response(body=await exporter.scrape(), headers={"Content-Type": metrics.CONTENT_TYPE})
-
-    async def _load_monitoring(self) -> metrics.Exporter:
-        """The code for status and metrics takes 3 MB, so the first request imports it. Raft must not wait for that."""
+        """The code for metrics takes 2 MB, so the first scrape imports it. Raft must not wait for that."""
         if self._exporter is None:
-            await asyncio.to_thread(lambda: (metrics, build_status))
+            await asyncio.to_thread(lambda: metrics)
         self._exporter = self._exporter or metrics.Exporter(self._node, self._status, self._started)
-        return self._exporter
+        return web.Response(body=await self._exporter.scrape(), headers={"Content-Type": metrics.CONTENT_TYPE})
 
     # --- reads -----------------------------------------------------------------------------------------
 
@@ -274,7 +269,6 @@ class Api:
         return _json(self._node.facts())
 
     async def status(self, _: web.Request) -> web.Response:
-        await self._load_monitoring()
         return _json(await self._status())
 
     async def _status(self) -> ClusterStatus:

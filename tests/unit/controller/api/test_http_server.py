@@ -5,7 +5,7 @@ from __future__ import annotations
 import subprocess
 import sys
 
-UNUSED = ("aiohttp.connector", "prometheus_client", "raftctl.status.build")
+UNUSED = ("aiohttp.connector", "aiohttp.web_ws", "prometheus_client")
 PROGRAM = f"""
 import sys
 import raftctl.controller.main
