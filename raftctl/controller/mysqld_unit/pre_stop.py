@@ -49,6 +49,7 @@ CALL_SECONDS: Final = 2.0
 CLEAN_STOP_SECONDS: Final = Patience(60.0)  # a shutdown that is idle for this long is killed, which is safe
 KILL_SECONDS: Final = 10.0
 LEAVE_SECONDS: Final = 15.0  # measured: 3 s
+PROOF_SECONDS: Final = 1.0
 REFUSED_SECONDS: Final = 2.0  # a refused switchover is requested again for this long; writes go on meanwhile
 RELEASE_SECONDS: Final = 3.0
 RETRY_SECONDS: Final = 10.0  # the same after a cancelled one, from which the replicas must come back first
@@ -210,6 +211,10 @@ class _PlannedStop:
         except MySQLError:
             return False
 
+    def _proves_closed(self) -> bool:
+        """The alternative is a kill, so one look that fails or finds a commit on its way does not decide."""
+        return wait_until(self._is_closed, timeout=PROOF_SECONDS)
+
     def _replicates(self) -> bool:
         """Whether replication has finished starting, so that mysqld can be stopped.
 
@@ -241,7 +246,7 @@ class _PlannedStop:
         Do nothing if mysqld is down. Also do nothing for a read-only replica. With Group Replication, try to
         leave the group. In all other cases, or if leaving fails, fence and kill mysqld."""
         # A primary is killed even if it is read-only now, because its controller could make it writable again.
-        if (self._is_closed() and not self._is_primary) or self._leave_group():
+        if (not self._is_primary and self._proves_closed()) or self._leave_group():
             return None
         reason = "no member could take over" if self._is_primary else "mysqld could not be shown to be read-only"
         why = f"a planned stop, and {reason}"
@@ -262,16 +267,20 @@ class _PlannedStop:
         alone = state is not None and (state.phase is not Phase.STEADY or len(state.sync_set) < 2)
         if alone or self._config.engine is not Engine.GROUP:
             return False
-        try:
-            with connect(self._endpoint, connect_timeout=CALL_SECONDS, timeout=CALL_SECONDS) as conn:
-                if not plugin.read_view(conn).has_majority:
-                    return False
-                if not fencing.set_super_read_only(conn, timeout=CALL_SECONDS):  # leaving would wait just like that
-                    fencing.end_client_sessions(conn, timeout=CALL_SECONDS)
-                plugin.leave(conn, timeout=LEAVE_SECONDS)
-        except MySQLError:
+        dial = partial(connect, self._endpoint, connect_timeout=CALL_SECONDS, timeout=CALL_SECONDS)
+        with contextlib.suppress(MySQLError), dial() as conn:  # it may have left although this session has failed
+            if not plugin.read_view(conn).has_majority:
+                return False
+            if not fencing.set_super_read_only(conn, timeout=CALL_SECONDS):  # leaving would wait just like that
+                fencing.end_client_sessions(conn, timeout=CALL_SECONDS)
+            plugin.leave(conn, timeout=LEAVE_SECONDS)
+
+        def has_left() -> bool:
+            with contextlib.suppress(MySQLError), dial() as conn:
+                return plugin.read_view(conn).state is GroupState.OFFLINE
             return False
-        return self._is_closed()
+
+        return wait_until(has_left, timeout=PROOF_SECONDS) and self._proves_closed()
 
     def stop_mysqld(self) -> str:
         """Send SIGTERM if no commit is running, otherwise SIGKILL. Raises HostError."""
@@ -281,7 +290,7 @@ class _PlannedStop:
                 return "mysqld does not run"
             self._killer.kill()
             return "mysqld was killed, because it ran outside its service"
-        if not self._is_closed():
+        if not self._proves_closed():
             self._killer.kill()
             return "mysqld was killed, because it accepted writes again"
         self._services.kill(Unit.MYSQLD, signal.SIGTERM, timeout=CALL_SECONDS)

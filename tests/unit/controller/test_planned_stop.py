@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import itertools
 from types import SimpleNamespace
+from unittest import mock
 
 import pytest
 
-from raftctl.cluster.state import Phase
+from raftctl.cluster.state import Engine, Phase
 from raftctl.controller.mysqld_unit import pre_stop
-from raftctl.errors import NoQuorumError, RefusedError
+from raftctl.errors import MySQLError, NoQuorumError, RefusedError
 from raftctl.planner.refusal import Reason
+from raftctl.reports.group_view import GroupState
 from raftctl.waiting import Deadline
 
 
@@ -107,3 +110,35 @@ def test_an_election_does_not_end_the_wait():
 def test_a_stop_goes_on_when_its_turn_does_not_come(monkeypatch, limit, answer):
     monkeypatch.setattr(pre_stop, limit, 0.0)
     assert not WaitingStop(answer).await_turn()
+
+
+class LeavingStop(pre_stop._PlannedStop):
+    """The primary of a group. `looks`: what each look at whether it is closed finds, and then the last for ever."""
+
+    def __init__(self, *looks):
+        self._config, self._state, self._endpoint = SimpleNamespace(engine=Engine.GROUP), None, None
+        self._looks = itertools.chain(looks, itertools.repeat(looks[-1]))
+
+    def _is_closed(self):
+        return next(self._looks)
+
+
+@pytest.mark.parametrize(
+    ("error", "state", "looks", "is_spared"),
+    [
+        (None, GroupState.OFFLINE, (False, True), True),
+        (MySQLError("the session was ended"), GroupState.OFFLINE, (True,), True),
+        (MySQLError("it cannot leave"), GroupState.ONLINE, (True,), False),
+        (None, GroupState.OFFLINE, (False,), False),
+    ],
+)
+def test_a_member_that_has_left_its_group_is_not_killed_for_one_failed_look(
+    monkeypatch, error, state, looks, is_spared
+):
+    monkeypatch.setattr(pre_stop, "connect", mock.MagicMock())
+    monkeypatch.setattr(pre_stop, "fencing", mock.Mock())
+    view = SimpleNamespace(has_majority=True, state=state)
+    monkeypatch.setattr(
+        pre_stop, "plugin", SimpleNamespace(read_view=lambda _: view, leave=mock.Mock(side_effect=error))
+    )
+    assert LeavingStop(*looks)._leave_group() is is_spared
