@@ -197,6 +197,8 @@ def test_the_promotion_of_a_member_that_differs_outdates_the_backups_from_then_o
     ((_, since, until, _),) = life.catalog.restorable(life.name)
     assert (since, round(until)) == (first.at, first.at + 1)
     back_up(life, "uuid of db2")
+    after = life.catalog.verified(life.name)
+    assert (after.outcome, after.serial, after.is_due(life.now)) == (VerificationResult.PASSED, noted.serial, False)
     life.forget(noted)
     assert (risks_now(life), judge(life, served=served, promoted=promoted)) == ([], [])
 
