@@ -429,12 +429,15 @@ class Catalog:
             outcome is VerificationResult.PASSED if outcome else base.is_read_back
         )
 
+    def _without_past_promotions(self, done: list[Verification], bases: list[Base]) -> list[Verification]:
+        """No trial has failed there, so a base backup of the new primary's rows ends the trouble."""
+        right_at = max((backup.at for backup in bases if not self.is_wrong(backup)), default=-math.inf)
+        return [one for one in done if not (one.is_promotion and one.compared_at <= right_at)]
+
     def verified(self, history: str, schedule: Schedule | None = None, *, now: float = math.inf) -> Verified:
         own, done = self.of_same_cluster(history), self.verifications(history)
         bases, serial = [backup for backup in self.bases() if backup.history in own], done[-1].serial if done else 0
-        right_at = max((backup.at for backup in bases if not self.is_wrong(backup)), default=-math.inf)
-        # No trial has failed there, so a base backup of the new primary's rows ends the trouble.
-        done = [one for one in done if not (one.is_promotion and one.compared_at <= right_at)]
+        done = self._without_past_promotions(done, bases)
         passed = _last_passed(done)
         troubles = _open_troubles(done)
         is_unfinished = any(backup.verification > serial for backup in bases)
