@@ -1097,7 +1097,7 @@ class IssueCode(enum.StrEnum):
     VERIFICATION_FAILED = Entry(
         "verification-failed",
         meaning="the last trial restore has failed or gave other rows, or a base backup lacks the primary's rows. "
-        "It ends when a later trial passes",
+        "It ends when a later trial passes, or a later base backup has those rows",
         topics=(Topic.BACKUP,),
         advice=Advice(
             "raftctl repairs the repository, makes a new base backup, and tries again. If that has failed too, ",

@@ -239,7 +239,13 @@ def test_rebuild(journey: Journey) -> None:
     found = json.loads(cluster.raftctl("checksum", journey.table, "-o", "json").stdout)
     assert [one["member"] for one in found["differences"]] == [odd]
     journey.run_when_allowed("switchover --yes")
-    cluster.wait(lambda s: [(one.member, one.code) for one in s.issues] == [(odd, "data-differs")], "it alone differs")
+
+    def differs_alone(status) -> bool:
+        """The new primary may make the new base backup, and gives its trial up once a replica is found equal."""
+        found = [(one.member, one.code) for one in status.issues if one.code != "verification-skipped"]
+        return found == [(odd, "data-differs")]
+
+    cluster.wait(differs_alone, "it alone differs")
     journey.run_when_allowed(f"member rebuild {odd} --yes")
     journey.roles()
     assert journey.run(f"checksum {journey.table}")["differences"] == []

@@ -429,15 +429,17 @@ class Catalog:
             outcome is VerificationResult.PASSED if outcome else base.is_read_back
         )
 
-    def _without_past_promotions(self, done: list[Verification], bases: list[Base]) -> list[Verification]:
-        """No trial has failed there, so a base backup of the new primary's rows ends the trouble."""
+    def _without_cured(self, done: list[Verification], bases: list[Base]) -> list[Verification]:
+        """A finding and a promotion are no failed trials, so a later base backup of the primary's rows ends them."""
         right_at = max((backup.at for backup in bases if not self.is_wrong(backup)), default=-math.inf)
-        return [one for one in done if not (one.is_promotion and one.compared_at <= right_at)]
+        cured = [one for one in done if one.is_promotion and one.compared_at <= right_at]
+        cured += [one for one in done if one.is_finding and one.at < right_at]
+        return [one for one in done if one not in cured]
 
     def verified(self, history: str, schedule: Schedule | None = None, *, now: float = math.inf) -> Verified:
         own, done = self.of_same_cluster(history), self.verifications(history)
         bases, serial = [backup for backup in self.bases() if backup.history in own], done[-1].serial if done else 0
-        done = self._without_past_promotions(done, bases)
+        done = self._without_cured(done, bases)
         passed = _last_passed(done)
         troubles = _open_troubles(done)
         is_unfinished = any(backup.verification > serial for backup in bases)

@@ -203,6 +203,14 @@ def test_the_promotion_of_a_member_that_differs_outdates_the_backups_from_then_o
     assert (risks_now(life), judge(life, served=served, promoted=promoted)) == ([], [])
 
 
+def test_a_finding_ends_with_the_next_right_backup_even_if_its_trial_is_interrupted(life):
+    first = back_up(life)
+    judge(life, wrong=wrong(life))
+    assert life.catalog.verified(life.name).outcome is VerificationResult.DIFFERENT
+    tried(life, first, back_up(life, "uuid of db1"), outcome=VerificationResult.SKIPPED)
+    assert life.catalog.verified(life.name).outcome is VerificationResult.SKIPPED
+
+
 def test_the_note_of_such_a_promotion_lasts_as_long_as_an_earlier_backup(life):
     back_up(life, "uuid of db1")
     (noted,) = judge(life, served=TABLES, promoted=life.now + 0.5)
