@@ -196,7 +196,7 @@ def _giving_way(link: Link, progress: Progress) -> Progress:
             due.restart(1.0)
             _require_memory(MEMORY_RESERVE_BYTES)
             if (order := link.ask()) and order.is_primary and not order.may_copy:
-                raise RefusedError("its member has become the primary", reason="interrupted")
+                raise RefusedError("it would load the primary", reason="interrupted")
 
     return report
 
