@@ -2108,6 +2108,7 @@ MUTANTS += [
         "R19: drop a table with triggers", UNATOMIC, "{*copy.exact, *copy.with_triggers}", "{*copy.exact}", LEFT_OUT
     ),
     Mutant("R19: replay a DROP on another table", UNATOMIC, "|= self.defined & self._copy.exact", "|= set()", LEFT_OUT),
+    Mutant("R19: convert a table twice", UNATOMIC, "& self._copy.were_outside", "& set()", LEFT_OUT),
     Mutant(
         "R19: keep a definition that DDL has changed twice",
         "backup/saving/other_rows.py",

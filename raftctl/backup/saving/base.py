@@ -135,14 +135,17 @@ def _whole_copy(
     """Yield a session on a new copy, its options, the tables whose rows it lacks, and the GTIDs of its CLONE."""
     for attempt in range(1, _CLONES_MAX + 1):
         aside.create()
-        drops = _drops(site)
+        with site.connect() as conn:
+            drops, were_outside = definitions.drops(conn), frozenset(other_rows.outside_innodb(conn).names)
         options = _copy(site, link, aside, progress)
-        has_dropped = _drops(site) != drops  # perhaps the last table outside InnoDB
+        with site.connect() as conn:
+            has_dropped = definitions.drops(conn) != drops  # a table outside InnoDB may have come and gone
         keep_list(site, aside)
         progress("starting a server on the copy", None)
         with aside.running([*options, copies.WITHOUT_CHANNELS]) as conn:
             copies.forget_source(conn)
-            if not ((fresh := other_rows.Fresh.of(conn)).tables or has_dropped):
+            fresh = other_rows.Fresh.of(conn, were_outside)
+            if not (fresh.lacking.names or were_outside or has_dropped):
                 yield conn, options, [], fresh.dictionary.gtids
                 return
         try:
@@ -154,11 +157,6 @@ def _whole_copy(
             logger.warning("%s", error)
     with aside.running([*options, copies.WITHOUT_CHANNELS]) as conn:
         yield conn, options, emptied, fresh.dictionary.gtids
-
-
-def _drops(site: Site) -> int:
-    with site.connect() as conn:
-        return definitions.drops(conn)
 
 
 def _uncopyable(conn: Connection) -> tuple[str, ...]:

@@ -55,20 +55,27 @@ class Overtaken(RefusedError):
 
 
 class Fresh(NamedTuple):
-    """What a CLONE has made. It needs `carry` if it has `tables` outside InnoDB, or one was just dropped."""
+    """What a CLONE has made. `tables`: those outside InnoDB that keep rows on disk. `lacking` has the others too."""
 
     dictionary: Dictionary
     tables: tuple[Table, ...]
     lacking: LackingRows
 
     @classmethod
-    def of(cls, conn: Connection) -> Fresh:
-        lacking = LackingRows(folds=copies.folds_names(conn))
-        lacking.add(table for table in copies.tables(conn) if table.engine != "InnoDB")
+    def of(cls, conn: Connection, were_outside: frozenset[Name] = frozenset()) -> Fresh:
+        """`were_outside`: see `Dictionary`."""
+        lacking = outside_innodb(conn)
         names = frozenset(map(lacking.stored, definitions.tables_and_views(conn)))
         gtids, with_triggers = variables.gtid_executed(conn), definitions.with_triggers(conn)
-        dictionary = Dictionary(gtids, definitions.schemas(conn), names, names - lacking.names, with_triggers)
-        return cls(dictionary, tables.durable(conn), lacking)
+        exact, schemas = names - lacking.names, definitions.schemas(conn)
+        return cls(Dictionary(gtids, schemas, names, exact, with_triggers, were_outside), tables.durable(conn), lacking)
+
+
+def outside_innodb(conn: Connection) -> LackingRows:
+    """Return the server's tables that a CLONE leaves without rows."""
+    lacking = LackingRows(folds=copies.folds_names(conn))
+    lacking.add(table for table in copies.tables(conn) if table.engine != "InnoDB")
+    return lacking
 
 
 class _Later:
@@ -90,7 +97,7 @@ class _Later:
             for gtid, effect in effects_in(file, gtids):
                 self.log.add(gtid, effect)
                 self.is_needed |= self._fresh.lacking.is_touched(effect)
-        self.is_needed |= self.log.is_behind_copy
+        self.is_needed |= self.log.may_be_behind_copy
         if self.log.overwritten:
             raise Overtaken(f"{'.'.join(min(self.log.overwritten))} now uses InnoDB")
 
@@ -134,7 +141,7 @@ def carry(
         with connect() as conn:
             executed = variables.gtid_executed(conn)
         later.fetch(executed)
-        if not (own or later.log.is_behind_copy):
+        if not (own or later.log.may_be_behind_copy):
             return []
         locked = _copy_files(stage, ask, aside, own, later)
         if locked is None:

@@ -27,13 +27,14 @@ _LIKE: Final = re.compile(r"CREATE TABLE.*?\bLIKE\b(.*)")
 class Dictionary(NamedTuple):
     """What the copy has. `tables` includes its views. `exact`: all but the tables outside InnoDB.
 
-    `with_triggers`: a DROP TABLE would take these along."""
+    `with_triggers`: a DROP TABLE would take these along. `were_outside`: outside InnoDB when the CLONE began."""
 
     gtids: GTIDSet
     schemas: frozenset[str]
     tables: frozenset[Name]
     exact: frozenset[Name]
     with_triggers: frozenset[Name] = frozenset()
+    were_outside: frozenset[Name] = frozenset()
 
 
 class LeftOut(NamedTuple):
@@ -46,8 +47,8 @@ class LeftOut(NamedTuple):
 class LaterLog:
     """The member's transactions that the `copy` lacks. `stored` spells a name as the server does.
 
-    `defined`: the tables that DDL among them names. `overwritten`: the InnoDB tables of the copy that have got their
-    name only after such a statement, which a replay would thus apply to the wrong table."""
+    `defined`: the tables that DDL among them names. `overwritten`: the InnoDB tables of the copy that may have got
+    their name or their engine by such a statement or after it, so that a replay would apply it to the wrong table."""
 
     def __init__(self, copy: Dictionary, stored: Callable[[Name], Name]) -> None:
         self.defined, self.overwritten = set[Name](), set[Name]()
@@ -56,6 +57,7 @@ class LaterLog:
         self._gtids = collections.defaultdict[frozenset[Name], GTIDCollector](GTIDCollector)
         self._exists: dict[Name, bool] = {}
         self._needed = set[Name]()  # before the first transaction
+        self._dropped_first = set[Name]()  # with IF EXISTS, these need not have existed
         self._replayed = {*copy.exact, *copy.with_triggers}
         self._dropped_schemas = set[str]()
         self._likes = set[tuple[Name, str]]()
@@ -78,6 +80,7 @@ class LaterLog:
             self._note(name, existed=not _NEEDS_NO_TABLE.match(summary), exists=not is_dropped)
         if effect.is_ddl and _DEFINES.match(summary):
             self.defined |= names
+            self.overwritten |= names & self._copy.exact & self._copy.were_outside
             if like := _LIKE.match(summary):
                 self._likes |= {(name, like[1]) for name in names}
         if (gtid.uuid, gtid.tag, gtid.last) in self._gap_ends:  # the copy has the next one, and so all DDL before it
@@ -86,12 +89,15 @@ class LaterLog:
     def _note(self, name: Name, *, existed: bool, exists: bool) -> None:
         if existed and name not in self._exists:
             self._needed.add(name)
+        if not exists and name not in self._exists:
+            self._dropped_first.add(name)
         self._exists[name] = exists
 
     @property
-    def is_behind_copy(self) -> bool:
-        """Whether it begins with a table that the copy has dropped or renamed already."""
-        return not self._needed <= self._copy.tables
+    def may_be_behind_copy(self) -> bool:
+        """Whether it has DDL that the copy may have run already: on a table that it lacks, or has outside InnoDB."""
+        missing = (self._needed | self._dropped_first) - self._copy.tables
+        return bool(missing or self.defined & (self._copy.tables - self._copy.exact))
 
     def left_out(self, definable: Set[Name]) -> LeftOut:
         """`definable`: the tables outside InnoDB whose definitions at the end of this log are known."""

@@ -44,18 +44,19 @@ def after_the_clone(one, monkeypatch, *rounds):
     monkeypatch.setattr(other_rows, "carry", lambda *args: (one.sql(*next(left, ())), carry(*args))[1])
 
 
-def ahead_of_its_gtids(one, monkeypatch, *, done, undone, logged):
-    """Make the only CLONE hold the statements `done`, which the member logs later as a part of `logged`."""
+def ahead_of_its_gtids(one, monkeypatch, *, done, undone, logged, clones=1):
+    """Make the first CLONE hold the statements `done`, which the member logs later as a part of `logged`."""
     copy = base._copy
 
     def cloning(*args):
+        monkeypatch.setattr(base, "_copy", copy)
         one.sql(UNLOGGED, *done)
         options = copy(*args)
         one.sql(UNLOGGED, *undone, "SET sql_log_bin = 1", *logged)
         return options
 
     monkeypatch.setattr(base, "_copy", cloning)
-    monkeypatch.setattr(base, "_CLONES_MAX", 1)
+    monkeypatch.setattr(base, "_CLONES_MAX", clones)
 
 
 def test_rows_that_are_written_without_pause_are_restored_and_compared(one):
@@ -150,6 +151,25 @@ def test_a_clone_that_has_dropped_the_last_such_table_can_be_restored(one, monke
     one.sql(created)
     ahead_of_its_gtids(one, monkeypatch, done=[dropped], undone=[created], logged=[dropped])
     one.back_up()
+    one.sql("INSERT INTO t.t (v) VALUES (4)")
+    one.archive()
+    assert one.restored(values("t")) == [[4]]
+
+
+@pytest.mark.parametrize(
+    ("done", "undone", "clones"),
+    [
+        ("DROP TABLE IF EXISTS t.m", filled("m", "MyISAM")[0], 1),
+        ("ALTER TABLE t.m ADD w INT, ENGINE = InnoDB", "ALTER TABLE t.m DROP w, ENGINE = MyISAM", 2),
+        ("CREATE TABLE t.heap (v INT) ENGINE = MEMORY", "DROP TABLE t.heap", 2),
+    ],
+    ids=["dropped", "converted", "memory"],
+)
+def test_a_backup_has_the_gtid_of_each_statement_that_its_clone_holds(one, monkeypatch, done, undone, clones):
+    if "t.m" in done:
+        one.sql(filled("m", "MyISAM")[0])
+    ahead_of_its_gtids(one, monkeypatch, done=[done], undone=[undone], logged=[done], clones=clones)
+    assert one.back_up().gtids == one.ask().executed
     one.sql("INSERT INTO t.t (v) VALUES (4)")
     one.archive()
     assert one.restored(values("t")) == [[4]]

@@ -17,9 +17,11 @@ def names(text: str) -> frozenset[Name]:
     return frozenset(Name("d", name) for name in text.split())
 
 
-def log_of(*transactions: str, copied: str = "") -> LaterLog:
+def log_of(*transactions: str, copied: str = "", were_outside: str = "m t") -> LaterLog:
     """The copy has the InnoDB table `i`, and outside InnoDB `m` and, with a trigger, `t`."""
-    copy = Dictionary(GTIDSet.parse(copied), frozenset({"d"}), names("i m t"), names("i"), names("t"))
+    copy = Dictionary(
+        GTIDSet.parse(copied), frozenset({"d"}), names("i m t"), names("i"), names("t"), names(were_outside)
+    )
     log = LaterLog(copy, lambda name: name)
     for at, text in enumerate(transactions, 1):
         log.add(Interval(UUID, "", at, at), effect(text))
@@ -66,11 +68,19 @@ def test_all_else_is_replayed(transactions):
     [
         (["DROP TABLE x"], True),
         (["x", "DROP TABLE IF EXISTS x"], True),
-        (["DROP TABLE IF EXISTS x", "CREATE TABLE y (v INT)", "RENAME TABLE y TO z", "z,i", "DROP TABLE i, z"], False),
+        (["DROP TABLE IF EXISTS x"], True),
+        (["CREATE TABLE m (v INT)"], True),
+        (["m", "CREATE TABLE y (v INT)", "RENAME TABLE y TO z", "z,i", "DROP TABLE IF EXISTS i, z"], False),
     ],
 )
-def test_a_copy_may_have_dropped_a_table_already(transactions, is_behind):
-    assert log_of(*transactions).is_behind_copy is is_behind
+def test_a_copy_may_have_run_a_statement_already(transactions, is_behind):
+    assert log_of(*transactions).may_be_behind_copy is is_behind
+
+
+def test_a_copy_may_have_converted_a_table_already():
+    assert log_of("ALTER TABLE i ADD c INT, ENGINE = InnoDB", were_outside="i").overwritten == names("i")
+    assert not log_of("ALTER TABLE i ENGINE = InnoDB").overwritten
+    assert not log_of("i", were_outside="i").overwritten, "the copy has the GTID of its conversion"
 
 
 def test_a_drop_must_not_hit_the_innodb_table_that_has_since_got_the_name():
