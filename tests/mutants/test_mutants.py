@@ -36,7 +36,7 @@ def judges(mutant: Mutant) -> list[tuple[str, ...]]:
 
 @pytest.fixture
 def copy(tmp_path: Path) -> Path:
-    for name in ("raftctl", "tests"):  # with the bytecode: only the broken module is compiled anew
+    for name in ("raftctl", "playbooks", "tests"):  # with the bytecode: only the broken module is compiled anew
         shutil.copytree(ROOT / name, tmp_path / name)
     shutil.copy(ROOT / "pyproject.toml", tmp_path)
     return tmp_path
