@@ -30,7 +30,7 @@ NO_BINARY_LOG = 1236  # ER_SOURCE_FATAL_ERROR_READING_BINLOG
 BROKEN_RELAY_LOG = 13121  # ER_REPLICA_RELAY_LOG_READ_FAILURE
 # mysqld has answered, but not about the account: too many connections, shutdown, its logs, offline_mode,
 # a group's change of primary.
-_NOT_THE_ACCOUNT = frozenset({0, 1040, 1053, 3032, 4094, NO_BINARY_LOG, BROKEN_RELAY_LOG, *CLIENT_ERRORS})
+_NOT_THE_ACCOUNT = frozenset({0, 1040, 1053, 3032, 6400, 6401, 4094, NO_BINARY_LOG, BROKEN_RELAY_LOG, *CLIENT_ERRORS})
 
 
 class Violated(msgspec.Struct, frozen=True):

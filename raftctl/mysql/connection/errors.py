@@ -84,6 +84,8 @@ KIND_BY_CODE: dict[int, type[MySQLError]] = {
     1203: TooManyConnections,  # ER_TOO_MANY_USER_CONNECTIONS
     1226: TooManyConnections,  # ER_USER_LIMIT_REACHED
     3032: OfflineMode,  # ER_SERVER_OFFLINE_MODE
+    6400: OfflineMode,  # ER_SERVER_OFFLINE_MODE_REASON: MySQL 9, as after a failure of the group's applier
+    6401: OfflineMode,  # ER_SERVER_OFFLINE_MODE_USER: earlier releases of MySQL 9
     1044: AccessDenied,  # ER_DBACCESS_DENIED_ERROR
     1045: AccessDenied,  # ER_ACCESS_DENIED_ERROR
     1095: AccessDenied,  # ER_KILL_DENIED_ERROR

@@ -113,6 +113,7 @@ class Memory:
         self._epoch_at = now
         self._opened_at = float("-inf")
         self._begun_at: dict[type[do.Action], float] = {do.CheckAccounts: now}
+        self._was_repairing = False  # since the last plan
         self.high_water = HighWater(held)
         self.went_backwards = ""  # how, at the last probe
         self.is_slow = False  # known only in a MySQL group, where the member itself must act on it
@@ -268,6 +269,8 @@ class Memory:
         return known
 
     def _with_repair(self, state: ClusterState, plan: LocalPlan, known: Circumstances, now: float) -> LocalPlan:
+        if self._was_repairing:  # the pause begins only now, or slow repairs would leave no turn to the other actions
+            self._was_repairing, self._begun_at[do.RepairAccounts] = False, now
         is_due = known.confirmed and self._since(do.RepairAccounts, now) >= REPAIR_SECONDS
         if not is_due or any(map(closes, plan.actions)):
             return plan
@@ -549,6 +552,7 @@ class Memory:
         self.synced.begins(action)
         self._following.begins(action, now)
         self._begun_at[type(action)] = now
+        self._was_repairing |= isinstance(action, do.RepairAccounts)
         if isinstance(action, do.StartApplier):
             self._applier_backoff.tried(now)
         if isinstance(action, do.PointTo | do.FetchLog):

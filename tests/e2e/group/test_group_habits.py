@@ -187,6 +187,7 @@ def slow_start(stage: Stage, member: str, *, seconds: int) -> Iterator[None]:
 
 def test_secondaries_that_cannot_apply_a_grant_are_rebuilt(stage: Stage) -> None:
     primary, *secondaries = roles(stage)
+    repairs = [entries(stage, "accounts-repaired", name) for name in secondaries]
     with stage.writing() as writer:
         with root(stage, primary) as conn:
             with unlogged_and_writable(conn):
@@ -204,6 +205,7 @@ def test_secondaries_that_cannot_apply_a_grant_are_rebuilt(stage: Stage) -> None
     stage.verify(writer)
     assert entries(stage, "writes-held", primary)
     assert [entries(stage, "rebuilt", name) for name in secondaries] == [1, 1]
+    assert [entries(stage, "accounts-repaired", name) for name in secondaries] == repairs, "offline_mode refuses them"
 
 
 @pytest.mark.parametrize("has_ended", [False, True], ids=["it runs", "it has ended unseen"])

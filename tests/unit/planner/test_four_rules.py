@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.state import Phase
+from raftctl.mysql.connection.errors import KIND_BY_CODE, OfflineMode
 from raftctl.planner.evidence.high_water import Held, HighWater, committed
 from raftctl.planner.evidence.rehearsal import repair
 from raftctl.planner.local import actions as do
@@ -100,8 +101,12 @@ def test_no_switchover_goes_to_a_member_that_nobody_could_follow():
     assert [one.reason for one in request_switchover(STEADY, view, target="db2", by="dba")] == [Reason.PATH_FAILS]
 
 
+OFFLINE = [code for code, kind in KIND_BY_CODE.items() if kind is OfflineMode]
+
+
 @pytest.mark.parametrize(
-    ("code", "locked", "repaired"), [(1045, (), True), (3118, (), True), (3118, ("db3",), False), (2003, (), False)]
+    ("code", "locked", "repaired"),
+    [(1045, (), True), (3118, (), True), (3118, ("db3",), False), *((code, (), False) for code in (2003, *OFFLINE))],
 )
 def test_a_refused_account_is_repaired_unless_it_is_locked_on_purpose(code, locked, repaired):
     report = replace(a_report("db3", state=STEADY), failed_paths={"db2": PathFailure(code, "refused")})

@@ -24,11 +24,11 @@ from raftctl.planner.group.record import Entry, Foreign, GroupRecord, annotated,
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.circumstances import Circumstances, ProbeResult
 from raftctl.planner.local.errant_repair import Findings, amend
-from raftctl.planner.local.memory import Memory
+from raftctl.planner.local.memory import REPAIR_SECONDS, Memory
 from raftctl.planner.local.stalls import HANGING_SECONDS
 from raftctl.planner.plans import Authority, Closure, GroupContext, LocalPlan, Relief
 from raftctl.planner.refusal import Reason
-from raftctl.reports.facts import MySQLState, Stall
+from raftctl.reports.facts import MySQLState, PathFailure, Stall
 from raftctl.reports.group_view import GroupMember, GroupState, GroupView
 from raftctl.reports.observation import MySQLObservation
 from tests.support.builders.planner_builders import (
@@ -67,9 +67,9 @@ class Controller:
     def __init__(self, me: str, state: ClusterState = STATE) -> None:
         self.memory, self.state = Memory(me, 1e9), state
 
-    def sees(self, seen: MySQLObservation, now: float) -> tuple[do.Action, ...]:
+    def sees(self, seen: MySQLObservation, now: float, **known) -> tuple[do.Action, ...]:
         while True:
-            plan = self.memory.observed(self.state, ProbeResult(1, seen), Circumstances(confirmed=True), now)
+            plan = self.memory.observed(self.state, ProbeResult(1, seen), Circumstances(confirmed=True, **known), now)
             routine = [a for a in plan.actions if isinstance(a, do.KeepAccounts | do.LockAccounts | do.AskPrimary)]
             if not routine:
                 return plan.actions
@@ -80,6 +80,15 @@ class Controller:
     def misses(self, mysql: MySQLState, seconds: float = 0.0) -> tuple[do.Action, ...]:
         known = Circumstances(confirmed=True, unanswered_seconds=seconds)
         return self.memory.observed(self.state, ProbeResult(1, state=mysql), known, 0.0).actions
+
+
+def test_a_slow_repair_of_accounts_leaves_a_turn_to_the_other_actions() -> None:
+    db2, seen, repair = Controller("db2"), seen_in(a_group("db2")), do.RepairAccounts((), own=True)
+    refused = {"db2": PathFailure(1045, "access denied")}
+    assert repair in db2.sees(seen, 0.0, failed_paths=refused)
+    db2.memory.begins(repair, 0.0)
+    plans = [db2.sees(seen, at * REPAIR_SECONDS, failed_paths=refused) for at in (2, 2.9, 3)]
+    assert [repair in plan for plan in plans] == [False, False, True]
 
 
 # --- backups ----------------------------------------------------------------------------------------
