@@ -17,6 +17,7 @@ from raftctl.mysql.connection import variables
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.errors import AccessDenied
 from raftctl.mysql.connection.sessions import end_sessions
+from raftctl.mysql.connection.watching import scan
 from raftctl.mysql.erasing import NOTHING, clear, erase
 from raftctl.mysql.replication.clone import xid_of
 from raftctl.mysql.table_definitions import WITHOUT_DURABLE_ROWS, quoted
@@ -189,6 +190,11 @@ def forget_source(conn: Connection) -> None:
 
 def tables(conn: Connection) -> list[Table]:
     return [Table(**row) for row in conn.query(_TABLES, timeout=LONG_SECONDS)]
+
+
+def tables_outside_innodb(conn: Connection) -> list[Table]:
+    """Ask a member or a copy. It gives up soon on a server that hangs."""
+    return [Table(**row) for row in scan(conn, f"{_TABLES} AND ENGINE <> 'InnoDB'")]
 
 
 def add_components(conn: Connection, urns: Iterable[str]) -> list[str]:

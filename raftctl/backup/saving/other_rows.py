@@ -74,7 +74,7 @@ class Fresh(NamedTuple):
 def outside_innodb(conn: Connection) -> LackingRows:
     """Return the server's tables that a CLONE leaves without rows."""
     lacking = LackingRows(folds=copies.folds_names(conn))
-    lacking.add(table for table in copies.tables(conn) if table.engine != "InnoDB")
+    lacking.add(copies.tables_outside_innodb(conn))
     return lacking
 
 
