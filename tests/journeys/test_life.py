@@ -123,13 +123,14 @@ def test_source(journey: Journey) -> None:
             source.sql("INSERT INTO moved.t (v) VALUES (-1)", "FLUSH BINARY LOGS")
             source.sql("PURGE BINARY LOGS BEFORE NOW() + INTERVAL 1 DAY")  # so only the copy can bring that row
         add = f"source add old --defaults-file {source.defaults_file} --yes"
-        with writing_to(source, "moved"):
+        with writing_to(source, "moved", pause=0.2):  # on a busy machine, a group applies only 25 transactions a second
             journey.run(f"{add} --copy moved" if can_copy else add)
             journey.run("source remove old --yes")
             assert journey.cluster.status().sources == ()
             journey.run(f"{add} --database moved" if can_copy else add)
             assert journey.run_when_allowed("switchover --yes")["primary"] == wait_followed(journey.cluster, source)
         source.sql("SET GLOBAL super_read_only = ON")
+        wait_followed(journey.cluster, source)
         journey.run("checksum --source old")
         journey.run("source cutover old --yes")
         assert_same_rows(journey.cluster, source, "moved.t")
