@@ -11,14 +11,15 @@ from raftctl.sandbox.cluster import Target
 from raftctl.status.steps import APPLYING, advice
 from tests.support.advised import status_text
 from tests.support.as_root import codes, holding, roles, sql
+from tests.support.stage import PATIENT
 
 ROWS, UPDATES = 2**15, 400
 
 
 def mentioned_failover(stage):
     """Return the primary that a recent failover has replaced, by the JSON and by the first line of `status`."""
-    stored = json.loads(stage.raftctl("status", "-o", "json").stdout)["recent_failover"]
-    printed = re.search(r"failover from (\w+)", status_text(stage).splitlines()[0])
+    stored = stage.printed_status()["recent_failover"]
+    printed = re.search(r"failover from (\w+)", status_text(stage, *PATIENT).splitlines()[0])
     return stored and stored["previous_primary"], printed and printed[1]
 
 

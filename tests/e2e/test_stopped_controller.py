@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import json
 import time
 from collections.abc import Iterator, Sequence
 from functools import partial
@@ -91,7 +90,7 @@ def test_a_stop_in_a_pause_keeps_the_primary_and_status_names_the_cost(either: S
         either.sandbox.stop(primary, Target.CONTROLLER)
 
         def is_named() -> bool:
-            issues = json.loads(either.raftctl("status", "-o", "json").stdout)["issues"]
+            issues = either.printed_status()["issues"]
             return (IssueCode.PRIMARY_CHECK_FAILS, primary) in [(one["code"], one["member"]) for one in issues]
 
         wait_until(is_named, what="status names the load balancers", timeout=60)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import json
 import os
 import shutil
 import subprocess
@@ -45,6 +46,7 @@ from tests.support.waiting import wait_until
 
 CALM = (f"raft.election_timeout={CALM_ELECTION_TIMEOUT}",)
 WAIT_SECONDS = 90.0
+PATIENT = ("--timeout", "30s")  # by default, `status` waits 1 s for a controller, which a busy machine can exceed
 STATUS_PAUSE_SECONDS_MAX = 0.4  # a status asks every controller
 DISK_BYTES = 16 << 30  # what is used of it is what it takes
 
@@ -127,6 +129,10 @@ class Stage:
 
     def raftctl(self, *arguments: str, timeout: float = 150.0) -> subprocess.CompletedProcess[str]:
         return run_raftctl(self.sandbox, *arguments, timeout=timeout)
+
+    def printed_status(self) -> dict[str, Any]:
+        """Return the JSON of `raftctl status`."""
+        return json.loads(self.raftctl("status", "-o", "json", *PATIENT).stdout)
 
     def history(self) -> list[HistoryEntry]:
         return self.cluster.history()

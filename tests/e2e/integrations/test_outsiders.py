@@ -51,7 +51,7 @@ def test_an_outsider_never_acknowledges_in_a_members_place(stage, replica):
     """A partition leaves it with the primary. Then it goes, and what it has acknowledged must not count either."""
     with stage.writing() as writer:
         old, others = attach(stage, replica)
-        status = json.loads(stage.raftctl("status", "-o", "json").stdout)
+        status = stage.printed_status()
         (listed,) = status["outsiders"]
         assert listed.pop("address")
         assert listed == {"member": old, "user": outside.USER, "server_id": replica.server_id, "acknowledges": True}

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import time
 from collections.abc import Iterator
 
@@ -40,7 +39,7 @@ def settled(stage: Stage) -> str:
 
 def test_a_switchover_moves_it_and_ends_idle_connections(stage: Stage) -> None:
     old = settled(stage)
-    shown = json.loads(stage.raftctl("status", "-o", "json").stdout)["vip"]
+    shown = stage.printed_status()["vip"]
     assert shown == {"address": f"{vip.address_of(stage.sandbox)}/24", "holder": old}
     with (
         vip.writing(stage) as writer,
