@@ -21,7 +21,7 @@ class Shard:
     number: int
     title: str
     patterns: tuple[str, ...]
-    workers: int = 4  # a test on a cluster waits for most of its time, so two cores have room for four
+    workers: int = 3  # three clusters fill two cores; a fourth only makes tests miss their deadlines
     targets: tuple[str, ...] = ()
     reads_everything: bool = False
 
@@ -31,7 +31,6 @@ SHARDS = (
         1,
         "lint, types, docs, logic, scenarios, simulation",
         ("unit/*", "scenarios/*", "simulation/*"),
-        workers=3,
         targets=("lint", "types", "docs"),
         reads_everything=True,
     ),
@@ -51,7 +50,7 @@ SHARDS = (
         ),
     ),
     Shard(5, "option files that are drawn at random", ("e2e/operations/test_drawn_options.py",)),
-    # These tests keep a writer busy and run many commands. Two fill the cores, and four are no faster.
+    # These tests keep a writer busy and run many commands. Two fill the cores, and more are no faster.
     Shard(
         6,
         "operations, upgrades of MySQL",
