@@ -76,7 +76,7 @@ def test_the_guide_on_debians_package(tmp_path, record_property):
         shutil.copy(tmp_path / "key", ssh / "id_ed25519")
         shutil.copy(tmp_path / "known_hosts", ssh)
         environment = {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}", "ANSIBLE_PIPELINING": "true"}
-        with page_commands(PAGE, tmp_path, environment, home_ssh=ssh, seconds=900) as page:
+        with page_commands(PAGE, tmp_path, environment, home_ssh=ssh, seconds=1500) as page:
             with without_harm(hosts, shop, record_property):
                 page.run_until("raftctl status")
             page.run_until("raftctl check")

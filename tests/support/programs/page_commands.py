@@ -9,8 +9,8 @@ import shlex
 import signal
 import subprocess
 import tempfile
+import time
 from collections.abc import Iterator, Mapping
-from functools import partial
 from pathlib import Path
 
 from tests.support.waiting import wait_until
@@ -30,7 +30,8 @@ class PageCommands:
     """The blocks of a page that are marked `sh`. They run in order, when the test asks for them."""
 
     def __init__(self, process: subprocess.Popen[bytes], blocks: list[Path], output: Path, seconds: float) -> None:
-        self._process, self._blocks, self._output, self._seconds = process, blocks, output, seconds
+        self._process, self._blocks, self._output = process, blocks, output
+        self._deadline = time.monotonic() + seconds
 
     def run_until(self, text: str) -> str:
         """Run the next blocks until the one that contains `text` has ended. Return the output so far."""
@@ -39,7 +40,8 @@ class PageCommands:
             block = self._blocks.pop(0)
             commands = block.read_text()
             Path(f"{block}.go").touch()
-            wait_until(partial(self._has_ended, block), what=f"the end of:\n{commands}", timeout=self._seconds)
+            left = self._deadline - time.monotonic()
+            wait_until(lambda block=block: self._has_ended(block), what=f"the end of:\n{commands}", timeout=left)
         return self._output.read_text()
 
     def _has_ended(self, block: Path) -> bool:
@@ -52,7 +54,7 @@ class PageCommands:
 def page_commands(
     page: Path, directory: Path, environment: Mapping[str, str], *, home_ssh: Path, seconds: float
 ) -> Iterator[PageCommands]:
-    """Start a shell in `directory` whose ~/.ssh is `home_ssh`. Each block has `seconds`. Needs root."""
+    """Start a shell in `directory` whose ~/.ssh is `home_ssh`. All blocks together have `seconds`. Needs root."""
     blocks = []
     for number, text in enumerate(re.findall(r"(?ms)^```sh\n(.*?)^```$", page.read_text())):
         blocks.append(directory / f"block{number}")
