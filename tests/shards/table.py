@@ -50,7 +50,7 @@ SHARDS = (
         ),
     ),
     Shard(5, "option files that are drawn at random", ("e2e/operations/test_drawn_options.py",)),
-    # These tests keep a writer busy and run many commands. Two fill the cores, and more are no faster.
+    # These tests keep a writer busy and run many commands. Two fill the cores, and four are no faster.
     Shard(
         6,
         "operations, upgrades of MySQL",
