@@ -255,8 +255,9 @@ def _at_risk(state: ClusterState, view: ClusterView, primary: MySQLObservation) 
 
 def _beyond(state: ClusterState, view: ClusterView, primary: MySQLObservation, safe: GTIDSet) -> int | None:
     """Count the primary's transactions that are not `safe`. Absent members may have more than that set says."""
-    away = [m for m in state.data_members if m != state.primary and _is_away(state, view, m)]
-    if _have_acknowledged_all(state, primary, away):
+    replicas = [m for m in state.data_members if m != state.primary]
+    away = [m for m in replicas if _is_away(state, view, m)]
+    if _have_acknowledged_all(state, view, primary, [*away, *(m for m in replicas if _lacks_space(state, view, m))]):
         return 0
     return None if away and not safe else (primary.gtid_executed - safe).count()
 
@@ -266,11 +267,20 @@ def _is_away(state: ClusterState, view: ClusterView, name: str) -> bool:
     return view.observation(state, name) is None and not _has_lost_its_copy(state, view, name)
 
 
-def _have_acknowledged_all(state: ClusterState, primary: MySQLObservation, away: Sequence[str]) -> bool:
-    """Whether each commit has waited for the disk of one of the members that are `away`."""
+def _lacks_space(state: ClusterState, view: ClusterView, name: str) -> bool:
+    """Whether the member's disk is full, and nothing speaks against its data. It keeps what it has acknowledged."""
+    report = view.up(state, name)
+    return bool(report and report.mysql and report.mysql.disk_full) and not _has_lost_its_copy(state, view, name)
+
+
+def _have_acknowledged_all(
+    state: ClusterState, view: ClusterView, primary: MySQLObservation, names: Sequence[str]
+) -> bool:
+    """Whether each commit has waited for the disk of one of these members."""
     is_on_disk = state.engine.traits.counts_acks and state.settings.acknowledge_from == "disk"
-    are_all = bool(state.acknowledgers) and set(state.acknowledgers) <= set(away) and state.stand_in is None
-    return is_on_disk and are_all and _commits_wait(state, primary) and not primary.semi_sync.clients
+    are_all = bool(state.acknowledgers) and set(state.acknowledgers) <= set(names) and state.stand_in is None
+    connected = sum(receives(state, view.up(state, m)) for m in state.acknowledgers)
+    return is_on_disk and are_all and _commits_wait(state, primary) and primary.semi_sync.clients <= connected
 
 
 def _has_lost_its_copy(state: ClusterState, view: ClusterView, name: str) -> bool:

@@ -169,7 +169,7 @@ def test_the_primarys_host_is_lost_and_then_a_replicas_disk_fills(cluster, recor
             views.wait_for("2-disk-full", Picture(Health.CRITICAL, new, False, problems))
             at_risk = stage.status().at_risk
             assert at_risk.waiting_commits
-            assert chat.events("disk-full")[-1]["transactions_at_risk"] == at_risk.transactions
+            assert chat.events("disk-full")[-1]["transactions_at_risk"] == at_risk.transactions == 0
             assert views.prometheus.values("raftctl_transactions_at_risk") == [at_risk.transactions]
             assert views.browser.all('[data-figure="At risk"] b')[0].split()[0] == str(at_risk.transactions)
 

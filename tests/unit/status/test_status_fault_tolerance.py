@@ -150,6 +150,18 @@ def test_the_whole_history_is_not_at_risk_while_the_replica_of_a_pair_reboots(ac
     assert status(answers | {"db2": "timed out"}).at_risk.transactions == at_risk
 
 
+@pytest.mark.parametrize(
+    ("acks", "clients", "doubt", "at_risk"),
+    [(1, 1, {}, 0), (1, 2, {}, 1), (0, 1, {}, 1), (1, 1, {"errant": gtids(1, server="db5")}, 100)],
+    ids=["each commit waits for it", "another reader acknowledges", "no commit waits", "its rows are in doubt"],
+)
+def test_what_a_replica_with_a_full_disk_has_acknowledged_is_not_at_risk(acks, clients, doubt, at_risk):
+    answers = healthy(state=cluster_state(data=("db1", "db2"), witnesses=("w1",), required_acks=acks), leader="w1")
+    answers["db1"] = with_mysql(answers["db1"], primary_mysqld(executed=100, required_acks=acks, clients=clients))
+    full = with_replica(answers, "db2", facts={"disk_full": "/var/lib/mysql", **doubt}, executed=97, received=99)
+    assert status(full).at_risk.transactions == at_risk
+
+
 @pytest.mark.parametrize("last_report", ["running", "stopped"])
 def test_the_leader_remembers_what_an_absent_replica_had(last_report: str):
     state = cluster_state(data=("db1", "db2"), witnesses=("w1",), required_acks=0)
