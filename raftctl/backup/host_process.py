@@ -93,6 +93,8 @@ def do_duty(config_file: Path, duty: Duty) -> None:
         os.nice(_NICE)
         catalog, history = maintenance.own_history(site, link)
         summary, order = catalog.summary(history, settings.verify_schedule, now=link.now()), link.ask()
+        if order and order.base_runs_elsewhere:
+            return  # if both jobs give way, one starts again after its pause
         made = result = None
         if summary.is_base_due(settings.schedule, link.now()) or (order and order.owes_base(summary)):
             made, result = base.back_up(site, link, lambda *_: None, verifies=summary.verified.is_due(link.now()))

@@ -128,6 +128,7 @@ def order_for(me: str, state: ClusterState, reports: Reports, lineage: Lineage) 
         is_primary=state.primary == me,
         duties=frozenset(() if executed is None else duties),
         may_copy=not is_needed and me not in state.rebuilds,
+        base_runs_elsewhere=any(name != me and one.backup and one.backup.base.runs for name, one in reports.items()),
         lost=functools.reduce(GTIDSet.__and__, lacking) if are_all_asked else GTIDSet(),
         required=state.required_gtids,
         survived=losses.survivors(state),

@@ -229,6 +229,7 @@ class Order(msgspec.Struct, frozen=True, kw_only=True):
 
     `executed`: the primary's transactions; None while no primary takes writes. `kept`: those that no failover can cut.
     `duties`: the jobs that should run here. `may_copy`: a CLONE from this mysqld is in nobody's way.
+    `base_runs_elsewhere`: another member reports a base job. Members with different news can both start one.
     `lost`: what no member can archive. `changes` differs when a base backup came or went, or a person waits.
     `survived`: what the new primary had after each accepted loss of writes, by epoch.
     `rebuilt`: when the last `member rebuild` ended, 0 if there was none. It may have spread rows that are in no binary
@@ -248,6 +249,7 @@ class Order(msgspec.Struct, frozen=True, kw_only=True):
     is_primary: bool = False
     duties: frozenset[Duty] = frozenset()
     may_copy: bool = False
+    base_runs_elsewhere: bool = False
     lost: GTIDSet = GTIDSet()
     changes: float = 0.0
     required: GTIDSet = GTIDSet()  # as in the cluster state: at first, what the cluster was founded with

@@ -90,6 +90,14 @@ def test_base_backup_moves_on_after_a_failure_and_runs_once_at_a_time():
     assert who(Duty.BASE, db2=job(base=JobStatus(runs=True))) == ["db2"]
 
 
+def test_of_two_base_jobs_that_have_started_each_learns_of_the_other():
+    def told(**members):
+        return [name for name, order in orders(**members).items() if order.base_runs_elsewhere]
+
+    running = job(base=JobStatus(runs=True))
+    assert (told(), told(db3=running), told(db2=running, db3=running)) == ([], ["db1", "db2"], ["db1", "db2", "db3"])
+
+
 def test_primary_is_copied_only_while_no_replica_can_be_and_none_needs_a_donor():
     assert who(Duty.BASE, db2=None, db3=None) == ["db1"]
     assert who(Duty.BASE, db1={"mysql": primary_mysqld(clients=0)}, db2=None, db3=None) == []
