@@ -84,9 +84,15 @@ SHARDS = (
     Shard(12, "a virtual machine under AppArmor", ("machines/test_under_apparmor.py",), workers=1),
     Shard(13, "a virtual machine under SELinux", ("machines/test_under_selinux.py",), workers=1),
     Shard(14, "an upgrade and a MySQL group with a virtual machine", ("machines/*",), workers=1),
-    # This test needs 5 GB of memory, and has the default timeouts, so it runs alone.
-    Shard(15, "ten thousand clients", ("e2e/test_10000_clients.py",), workers=1),
-    # A switchover drains sessions for 4 s at most. Beside three busy clusters, a driver's transaction takes seconds.
+    # These run alone. The first needs 5 GB of memory, and has the default timeouts. In the second, a switchover drains
+    # sessions for 4 s at most, which a slow machine exceeds beside another cluster.
+    Shard(
+        15,
+        "ten thousand clients, the drain of sessions",
+        ("e2e/test_10000_clients.py", "e2e/integrations/test_session_drain.py"),
+        workers=1,
+    ),
+    # Beside its cluster, a test has a proxy, a name server or drivers, so two can fill the cores.
     Shard(16, "HAProxy, the VIP, drivers and the other integrations", ("e2e/integrations/*",), workers=2),
     Shard(17, "zones and sources", ("e2e/zones/*", "e2e/sources/*")),
     Shard(18, "the other faults", ("e2e/*",)),
