@@ -175,20 +175,23 @@ def test_pt_online_schema_change_pauses_and_loses_nothing_in_a_switchover(site, 
     def column_type(member: str) -> str:
         return sql(stage, member, f"SHOW COLUMNS FROM {table} LIKE 'spare'")[0][1]
 
+    def copied() -> int:
+        assert tool.poll() is None, said()
+        count = f"SELECT COUNT(*) FROM {stage.database}._{TABLE}_new WHERE n = -1"
+        return sql(stage, old, count)[0][0] if "Copying" in said() else 0
+
     with vip.writing(stage, patience=30.0) as writer:
         sql(stage, old, f"ALTER TABLE {table} ADD spare INT NOT NULL DEFAULT 0, ALGORITHM=INSTANT")
         sql(stage, old, f"INSERT INTO {table} (n) {FILL.format(rows).replace('SELECT 1 FROM', 'SELECT -1 FROM')}")
         sql(stage, old, f"ANALYZE TABLE {table}")  # else the tool takes it for one chunk
-        with contextlib.ExitStack() as lag:
-            lag.enter_context(lagging(stage, slow))
-            wait_for_code(site, "503")
-            slowly = script.replace("--execute", "--chunk-size=100 --sleep=1 --execute")
-            with running(stage, tmp_path, slowly) as tool:
+        slowly = script.replace("--execute", "--chunk-size=100 --sleep=1 --execute")
+        with running(stage, tmp_path, slowly) as tool:
+            assert wait_until(copied, what="the first chunk", timeout=WAIT_SECONDS) < rows, said()
+            with lagging(stage, slow):
                 wait_until(lambda: "orders.pause exists" in said() or tool.poll(), what="a pause", timeout=WAIT_SECONDS)
                 assert tool.poll() is None, said()
-                lag.close()
-                stage.make_primary(target)
-                assert tool.wait(PAUSE_SECONDS + WAIT_SECONDS) != 0, said()
+            stage.make_primary(target)
+            assert tool.wait(PAUSE_SECONDS + WAIT_SECONDS) != 0, said()
         assert (column_type(target), writer.wait_for(20, WAIT_SECONDS)) == ("int", True), said()
         for trigger, *_ in sql(stage, target, f"SHOW TRIGGERS FROM {stage.database}"):
             sql(stage, target, f"DROP TRIGGER {stage.database}.{trigger}")
