@@ -91,26 +91,32 @@ def do_duty(config_file: Path, duty: Duty) -> None:
             archive_continuously(site, link, lambda: link.has_lost_controller or load_settings(path) != settings)
             return
         os.nice(_NICE)
-        catalog, history = maintenance.own_history(site, link)
-        summary, order = catalog.summary(history, settings.verify_schedule, now=link.now()), link.ask()
-        if order and order.base_runs_elsewhere:
-            return  # if both jobs give way, one starts again after its pause
-        made = result = None
-        if summary.is_base_due(settings.schedule, link.now()) or (order and order.owes_base(summary)):
-            made, result = base.back_up(site, link, lambda *_: None, verifies=summary.verified.is_due(link.now()))
-            logger.info("the base backup %s is checked and stored (%d MiB)", made.copy[:8], made.bytes >> 20)
-            if result:
-                logger.info("the verification has ended after %.0f s: %s", result.seconds, result.why or result.outcome)
-        try:
-            if catalog.bases():
-                maintenance.maintain(site, link, lambda *_: None)
-        except RefusedError as error:
-            if error.reason == "damaged" and made and not result:  # so at most one repair follows each scheduled backup
-                found = Verification(
-                    history=history, at=link.now(), outcome=VerificationResult.DAMAGED, why=reason_of(error)
-                )
-                publish(site, link, found)
-            raise
+        do_base_duty(site, link)
+
+
+def do_base_duty(site: Site, link: Link) -> None:
+    """Make a base backup if one is due, and then maintain the repository."""
+    catalog, history = maintenance.own_history(site, link)
+    settings = site.settings
+    summary, order = catalog.summary(history, settings.verify_schedule, now=link.now()), link.ask()
+    if order and order.base_runs_elsewhere:
+        return  # if both jobs give way, one starts again after its pause
+    made = result = None
+    if summary.is_base_due(settings.schedule, link.now()) or (order and order.owes_base(summary)):
+        made, result = base.back_up(site, link, lambda *_: None, verifies=summary.verified.is_due(link.now()))
+        logger.info("the base backup %s is checked and stored (%d MiB)", made.copy[:8], made.bytes >> 20)
+        if result:
+            logger.info("the verification has ended after %.0f s: %s", result.seconds, result.why or result.outcome)
+    try:
+        if catalog.bases():
+            maintenance.maintain(site, link, lambda *_: None)
+    except RefusedError as error:
+        if error.reason == "damaged" and made and not result:  # so at most one repair follows each scheduled backup
+            found = Verification(
+                history=history, at=link.now(), outcome=VerificationResult.DAMAGED, why=reason_of(error)
+            )
+            publish(site, link, found)
+        raise
 
 
 def tidy(config_file: Path) -> None:

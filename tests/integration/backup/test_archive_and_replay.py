@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from msgspec.structs import replace
 
+from raftctl.backup.host_process import do_base_duty
 from raftctl.backup.restoring import restore
 from raftctl.backup.saving import archiver, base
 from raftctl.backup.storage.restic import RepositoryError
@@ -210,6 +211,17 @@ def test_clone_ends_when_the_cluster_needs_the_member(one, tmp_path, monkeypatch
     with one.member.root() as conn:
         assert conn.scalar("SELECT STATE FROM performance_schema.clone_status") == "Failed"
     assert not list((tmp_path / "work").iterdir())
+
+
+def test_a_due_base_backup_gives_way_to_that_of_another_member(one, monkeypatch):
+    one.archive()
+    order = replace(one.ask(), base_runs_elsewhere=True)
+    with monkeypatch.context() as patched:
+        patched.setattr(one, "ask", lambda: order)
+        do_base_duty(one.site, one)
+    assert len(one.repository.catalog().bases()) == 0
+    do_base_duty(one.site, one)
+    assert len(one.repository.catalog().bases()) == 1
 
 
 def test_damaged_binary_log_is_not_archived(one):
