@@ -128,7 +128,7 @@ def order_for(me: str, state: ClusterState, reports: Reports, lineage: Lineage) 
         is_primary=state.primary == me,
         duties=frozenset(() if executed is None else duties),
         may_copy=not is_needed and me not in state.rebuilds,
-        base_runs_elsewhere=any(name != me and one.backup and one.backup.base.runs for name, one in reports.items()),
+        base_runs_elsewhere=bool(set(_running_base_jobs(reports)) - {me}),
         lost=functools.reduce(GTIDSet.__and__, lacking) if are_all_asked else GTIDSet(),
         required=state.required_gtids,
         survived=losses.survivors(state),
@@ -167,11 +167,14 @@ def newest_summary(reports: Reports) -> Summary | None:
     return max(known, key=lambda pair: (pair[0], pair[1].complete_to))[1] if known else None
 
 
+def _running_base_jobs(reports: Reports) -> list[str]:
+    return [name for name, told in _with_backups(sorted(reports), reports).items() if told.base.runs]
+
+
 def base_member(state: ClusterState, reports: Reports) -> str:
     """Return who makes the next base backup, "" if nobody can."""
-    for name, told in _with_backups(sorted(reports), reports).items():
-        if told.base.runs:
-            return name
+    if running := _running_base_jobs(reports):
+        return running[0]
     candidates = _with_backups(base_candidates(state, reports), reports)
     (rebuilt, at), summary = last_rebuild(state), newest_summary(reports)
     if (
