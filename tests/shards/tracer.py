@@ -73,6 +73,9 @@ def _measure(package, target):
     appender = _Appender(measuring._collector.data, target)
     appender.start()
     atexit.register(appender.append)
+    # Another thread may hold these at a fork. The child would then wait for ever, and so would its parent's Popen.
+    for lock in (measuring._collector.data_lock, *(one.lock for one in measuring._collector.tracers)):
+        os.register_at_fork(after_in_child=lock._at_fork_reinit)
     os.register_at_fork(after_in_child=appender.start)
     warnings.filterwarnings("ignore", "This process .* is multi-threaded")  # that thread holds no lock
 

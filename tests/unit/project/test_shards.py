@@ -128,3 +128,22 @@ def test_the_lines_of_a_process_that_is_killed_are_recorded(project: Path) -> No
         with appended.open("a") as cut_short:
             cut_short.write(f"\n{project}/raftctl/daemon.py\t;\n{project}/raftctl/daemon.py\t5")
     assert lines.missing(project, [recorded])[Path("raftctl/daemon.py")] == (5, 1, "5")
+
+
+FORKS = """
+import coverage, os, subprocess, threading
+collector = coverage.Coverage.current()._collector
+for lock in (collector.data_lock, collector.tracers[0].lock):
+    holder = threading.Thread(target=lock.acquire)
+    holder.start()
+    holder.join()
+os._exit(subprocess.call(["true"], preexec_fn=lambda: None))  # an orderly exit would need the locks
+"""
+
+
+def test_a_measured_process_can_fork_while_another_thread_has_the_locks_of_coverage(project: Path) -> None:
+    """As a backup job does, which starts restic beside the thread that reports to the controller."""
+    (project / "raftctl/forks.py").write_text(FORKS)
+    with lines.measuring(project, project / "recorded") as variables:
+        command = ["timeout", "--signal=KILL", "60", sys.executable, "-c", "import raftctl.forks"]
+        assert subprocess.run(command, cwd=project, env=os.environ | variables, check=False).returncode == 0
