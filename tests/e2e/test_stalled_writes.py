@@ -123,6 +123,8 @@ def test_a_new_primary_may_apply_a_large_transaction_for_long(either):
     table = f"`{either.database}`.applied"
     sql(either, primary, f"CREATE TABLE {table} (id INT PRIMARY KEY)")
     either.wait_equal(primary)
+    # The members keep their different constraints, which the cluster's comparison would report.
+    assert either.raftctl("config", "set", f"checksum.ignore={either.database}.applied", "--yes").returncode == 0
     for name in replicas:
         slow = f"ALTER TABLE {table} ADD CHECK ({COSTLY})"
         sql(either, name, "SET sql_log_bin = 0", "SET GLOBAL super_read_only = OFF", slow)
