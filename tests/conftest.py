@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import collections
 import functools
-import gc
 import os
 import shutil
 import sys
@@ -69,12 +68,6 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> Generator[None]:
         for item in items:
             length[queues.get(item)] += seconds.get(item, 0)
         items.sort(key=lambda item: (-length[queues.get(item)], queues.get(item, "")))
-
-
-def pytest_collection_finish() -> None:
-    """Exempt the collected tests from garbage collection, whose pauses count against the product's timeouts."""
-    gc.collect()
-    gc.freeze()
 
 
 def _has_its_engine(item: pytest.Item) -> bool:
