@@ -40,7 +40,10 @@ def measure(choices: Choices) -> Iterator[Samples]:
             for key in in_turn(("tps with", "tps without"), number):
                 yield {key: [cluster.tps(choices.seconds, compares=key == "tps with")]}
         cluster.compare(None)
-        yield {"seconds raftctl": [_seconds(cluster.with_raftctl)], "seconds percona": [_seconds(cluster.with_percona)]}
+        tools = {"seconds raftctl": cluster.with_raftctl, "seconds percona": cluster.with_percona}
+        for number in range(choices.faults):
+            for key in in_turn(tuple(tools), number):
+                yield {key: [_seconds(tools[key])]}
         cluster.add_tables()
         yield {"memory tables": [cluster.peak_megabytes("many")]}
 
@@ -132,7 +135,8 @@ class _Cluster:
 
     def with_percona(self) -> None:
         """It does not look for the replicas here, and so never waits for them. They have ended when they caught up."""
-        options = ("--no-version-check", "--no-check-binlog-format", "--recursion-method=none")
+        options = ["--no-version-check", "--no-check-binlog-format", "--recursion-method=none"]
+        options.append("--set-vars=explain_format=TRADITIONAL")  # or it takes each table as one chunk
         login = f"u=root,S={mysqld_socket(self._system.sandbox, self._primary)}"
         subprocess.run([PERCONA, *options, f"--databases={DATABASE}", login], timeout=APPLY_SECONDS, check=True)
         self._write()
