@@ -71,6 +71,7 @@ class Cluster:
         self.api = tunnelled if tunnelled and via is Via.SSH else direct
         self._errors: dict[str, CallError] = {}  # of the last direct round
         self._heard: dict[str, Answer] = {}  # the latest from each member since `overview` began
+        self._lacked_voters = False  # in the last `confirmed_status`
 
     @property
     def name(self) -> str:
@@ -89,8 +90,21 @@ class Cluster:
                 break
             time.sleep(POLL_SECONDS)
             later = self.snapshot(timeout and deadline.left)
-            if later.quorum.reachable >= later.quorum.required:  # else the members may only have had too little time
+            if not later.quorum.lacks_voters:  # else the members may only have had too little time
                 now = later
+        return now
+
+    def confirmed_status(self, timeout: float | None = None) -> ClusterStatus:
+        """Return a `status` to show or to alert on. A busy machine or a lost packet must not look like an outage.
+
+        Without a `timeout`, ask once more with a longer limit before saying that the majority has fallen silent."""
+        now = self.status(timeout)
+        was_brief = timeout is None and self.via is not Via.DIRECT and self.api is self._direct
+        if was_brief and now.quorum.lacks_voters and not self._lacked_voters:
+            deadline = Deadline(SLOW_MEMBER_SECONDS)
+            later = self._snapshot([self.api], lambda _: max(MEMBER_SECONDS, deadline.left))
+            now = later if later.quorum.reachable > now.quorum.reachable else now
+        self._lacked_voters = now.quorum.lacks_voters
         return now
 
     def snapshot(self, timeout: float | None = None) -> ClusterStatus:
@@ -116,7 +130,7 @@ class Cluster:
         return max(found, key=lambda now: any(row.via for row in now.members))
 
     def overview(self, timeout: float | None = None) -> ClusterStatus:
-        """Get the cluster's status from one controller. If it is incomplete or lacks a leader, call `self.status`.
+        """Get the cluster's status from one controller. If it is incomplete or lacks a leader, ask all.
 
         Asking one controller is cheaper than asking each member: it needs only one TLS handshake.
         But it does not test whether this machine can reach the other members.
@@ -131,8 +145,9 @@ class Cluster:
         # On a busy machine, the answer may only be late. It still counts while all members are being asked.
         one = in_background(partial(self._told_by_first, members, seconds if timeout else max(seconds, _LATE_SECONDS)))
         if wait([one], seconds).done and (found := one.result()):
+            self._lacked_voters = False
             return found
-        everyone = in_background(partial(self.status, timeout and max(0.1, deadline.left)))
+        everyone = in_background(partial(self.confirmed_status, timeout and max(0.1, deadline.left)))
         both: list[Future[Any]] = [one, everyone]
         wait(both, return_when=FIRST_COMPLETED)
         is_complete = everyone.done() and all(row.raft.state for row in everyone.result().members)
@@ -223,7 +238,7 @@ class Cluster:
         def seconds(_: ApiClient) -> float:
             return min(SLOW_MEMBER_SECONDS, _ROUND_SHARE * deadline.left)
 
-        lacks_answers = now.quorum.reachable < now.quorum.required or (_is_one_slow(now) and not is_urgent)
+        lacks_answers = now.quorum.lacks_voters or (_is_one_slow(now) and not is_urgent)
         has_more_time = seconds(self.api) > self._round_seconds(self.api, timeout, len(self._ways(timeout)))
         return self._snapshot([self.api], seconds) if lacks_answers and has_more_time else now
 

@@ -100,7 +100,7 @@ class Statuses:
     def ask(self, on_answer: Callable[[int], object] = int) -> list[ClusterStatus]:
         """Return the statuses, worst first."""
         if self._only is not None:
-            now = self._only.status(self._options.timeout) if isinstance(self._only, Cluster) else self._only
+            now = self._only.confirmed_status(self._options.timeout) if isinstance(self._only, Cluster) else self._only
             return [_compared(self.clusters[0], now)]
         found = map(_compared, self.clusters, overview_of(self._lines, self._options, on_answer), strict=True)
         return sorted(found, key=worst_first)

@@ -346,7 +346,7 @@ class QuorumScheduler:
             if first.name != look.me:
                 return None
             since, patience = self._lost_at, ELECTION_PATIENCES * look.patience
-            if status.quorum.reachable < status.quorum.required:
+            if status.quorum.lacks_voters:
                 since = look.now - min((look.silent.get(name, 0.0) for name in missing), default=0.0)
                 patience = look.patience
             if look.now - since < patience:

@@ -94,7 +94,7 @@ def cluster_activity(status: ClusterStatus) -> str:
     if status.phase is None:
         return "Unknown: no controller answers. Only MySQL itself does."
     if not quorum.ok:
-        elects = quorum.reachable >= quorum.required
+        elects = not quorum.lacks_voters
         return "The controllers elect a leader." if elects else "Waiting for a quorum. It decides nothing without one."
     if (log := status.witness_log) and log.recovering:
         return (

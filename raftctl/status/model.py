@@ -215,9 +215,14 @@ class Quorum(msgspec.Struct, frozen=True):
     ok: bool
 
     @property
+    def lacks_voters(self) -> bool:
+        """Whether too few of them answer to elect a leader."""
+        return self.reachable < self.required
+
+    @property
     def lacks_only_a_leader(self) -> bool:
         """Whether enough voters answer to elect one. Either they are doing so, or they cannot reach each other."""
-        return not self.ok and self.reachable >= self.required
+        return not (self.ok or self.lacks_voters)
 
 
 class Durability(msgspec.Struct, frozen=True):

@@ -77,7 +77,7 @@ def _step(issue: Issue, status: ClusterStatus) -> str:
     clocks = [one for one in status.issues if one.case is Case.CUT_OFF]
     if issue.code is IssueCode.NO_QUORUM and clocks:
         return advice(clocks[0], status)
-    if issue.code is IssueCode.NO_QUORUM and quorum.reachable >= quorum.required:
+    if issue.code is IssueCode.NO_QUORUM and not quorum.lacks_voters:
         return "wait some seconds: the controllers elect a leader. If they do not, check the network between them"
     if issue.code is IssueCode.TWO_WRITABLE and (step := _fence_by_hand(status)):
         return step
@@ -119,7 +119,7 @@ def _other_cause(issue: Issue, status: ClusterStatus) -> str | None:
     row, waits_for = _row_of(issue, status), issue.code.entry.waits_for
     if row is not None and row.raft.state is None and not status.unasked and issue.code is not IssueCode.LEAVING:
         return AWAY
-    if status.quorum.reachable < status.quorum.required and not status.unasked:
+    if status.quorum.lacks_voters and not status.unasked:
         return WITHOUT_QUORUM
     if _waits_for_leader(issue, status):
         is_held = any(other.code is IssueCode.HELD_BACK for other in status.issues)

@@ -132,7 +132,7 @@ def list_(options: Options) -> None:
     Example: raftctl access list
     """
     cluster = _open(options)
-    now = cluster.status(options.timeout)
+    now = cluster.confirmed_status(options.timeout)
     found = listed(cluster, now, options.timeout)
     if not now.quorum.ok:
         warn(f"{cluster.name} has no quorum, so this list may be out of date")

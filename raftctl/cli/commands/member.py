@@ -56,7 +56,7 @@ def list_(options: Options) -> None:
 
     Example: raftctl member list
     """
-    now = open_cluster(options).status(options.timeout)
+    now = open_cluster(options).confirmed_status(options.timeout)
     rows = [
         {
             "name": row.name,

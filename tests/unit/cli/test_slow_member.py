@@ -1,4 +1,4 @@
-"""A command that acts does not take a slow controller's silence for an answer."""
+"""A command does not take a slow controller's silence for an answer."""
 
 import itertools
 import json
@@ -230,3 +230,35 @@ def test_no_second_attempt_is_made_for_a_failover_or_after_a_long_first_one(orde
     orders.controllers["db1"].replies[MEMBER] = (500, b"")
     open_cluster(selection(orders)).require_quorum(timeout, is_urgent=is_urgent)
     assert [key for key, _ in orders.controllers["db1"].requests].count(MEMBER) == attempts
+
+
+@pytest.mark.parametrize("command", [("status",), ("check", "quorum"), ("member", "list")], ids=" ".join)
+def test_a_slow_majority_is_no_outage(orders, raftctl, command):
+    serve(orders, DONE)
+    for controller in orders.controllers.values():
+        slow_down(controller)
+    done = raftctl("--via", "api", *command)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def test_a_slow_majority_beside_a_dead_member_is_no_outage_in_an_overview(orders):
+    serve(orders, DONE)
+    orders.controllers["db1"].replies.update(dict.fromkeys((MEMBER, "GET /v1/status"), (500, b"")))
+    for name in ("db2", "db3"):
+        slow_down(orders.controllers[name])
+    now = open_cluster(selection(orders)).overview()
+    assert (now.quorum.ok, [row.name for row in now.members if row.raft.state]) == (True, ["db2", "db3"])
+
+
+@pytest.mark.parametrize(("timeout", "attempts"), [(None, [2, 1, 1, 2]), (30.0, [1, 1, 1, 1])])
+def test_each_loss_of_the_majority_is_confirmed_once(orders, timeout, attempts):
+    serve(orders, DONE)
+    usual = {name: controller.replies[MEMBER] for name, controller in orders.controllers.items()}
+    cluster, found = open_cluster(selection(orders)), []
+    for is_lost in (True, True, False, True):
+        for name, controller in orders.controllers.items():
+            controller.replies[MEMBER] = (500, b"") if is_lost else usual[name]
+        with mock.patch.object(cluster.api, "get", wraps=cluster.api.get) as get:
+            assert cluster.confirmed_status(timeout).quorum.lacks_voters == is_lost
+        found.append([call.args[0].name for call in get.call_args_list].count("db1"))
+    assert found == attempts
