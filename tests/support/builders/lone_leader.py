@@ -10,6 +10,7 @@ import time
 import uuid
 from collections.abc import AsyncIterator, Mapping
 from pathlib import Path
+from unittest import mock
 
 import msgspec
 
@@ -119,7 +120,6 @@ class Caller:
     def __init__(self, name: str, leader: Node, directory: Path, contexts: TLSContexts) -> None:
         # None: the connection ended
         self._inbox: asyncio.Queue[messages.LeaderAnswer | messages.MemberAnswer | None] = asyncio.Queue()
-        self.connected = asyncio.Event()
         directory.mkdir()
         known: Mapping[str, Member] = leader.members
         port = free_ports(1)[0]
@@ -143,9 +143,7 @@ class Caller:
             self._inbox.put_nowait(message)
 
     def _happened(self, event: RaftEvent | NodeEvent) -> None:
-        if event.kind is NodeEventKind.PEER_CONNECTED:
-            self.connected.set()
-        elif event.kind is NodeEventKind.PEER_DISCONNECTED:
+        if event.kind is NodeEventKind.PEER_DISCONNECTED:
             self._inbox.put_nowait(None)
 
     async def disconnected(self) -> None:
@@ -176,19 +174,19 @@ class Caller:
 
 
 @contextlib.asynccontextmanager
-async def calling(
-    name: str, leader: Node, directory: Path, pair: KeyPair | None, *, is_member: bool = True
-) -> AsyncIterator[Caller]:
-    """With the certificate `pair`, or with none. A member is connected; any other caller has made one attempt."""
+async def calling(name: str, leader: Node, directory: Path, pair: KeyPair | None) -> AsyncIterator[Caller]:
+    """With the certificate `pair`, or with none. The leader has accepted or refused it, however long that took."""
     where = Path(tempfile.mkdtemp(dir=directory, prefix=name))
     ca = leader.config.api.ca
     files = write_pair(where, "caller", pair) if pair else ()
     server = tls.server_context(*write_pair(where, "server", certificate(name)), ca, mutual=True)
     caller = Caller(name, leader, where / "raft", TLSContexts(server, tls.client_context(ca, *files)))
-    await caller.raft.start()
+    with (
+        mock.patch("raftctl.raftnode.transport.CONNECT_TIMEOUT", DEADLINE),
+        mock.patch("raftctl.raftnode.raft_node.INQUIRY_SECONDS", DEADLINE),
+    ):
+        await caller.raft.start()  # it returns after the first attempt to connect
     try:
-        if is_member:  # on a busy machine, its first attempt can time out
-            await asyncio.wait_for(caller.connected.wait(), DEADLINE)
         yield caller
     finally:
         await caller.raft.stop()

@@ -228,9 +228,10 @@ async def test_a_restarted_node_is_connected_at_once_despite_the_others_back_off
     ],
 )
 async def test_both_sides_report_a_refusal_once(
-    start: Start, arguments: dict[str, Any], at_db1: str, at_db2: str
+    start: Start, monkeypatch, arguments: dict[str, Any], at_db1: str, at_db2: str
 ) -> None:
     """db2 does not match the others, so it refuses whoever dials, or is refused."""
+    monkeypatch.setattr("raftctl.raftnode.transport.CONNECT_TIMEOUT", 60.0)  # the first attempt must get its answer
     peers = addresses("db1", "db2")
     a, b = await start("db1", peers), await start("db2", peers, **arguments)
     await until(lambda: a.reasons(NodeEventKind.CONNECTION_REFUSED) and b.reasons(NodeEventKind.REFUSED_BY_PEER))

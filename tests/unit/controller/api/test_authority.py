@@ -179,7 +179,7 @@ async def test_what_a_member_may_request_from_the_leader(leader: Node, tmp_path:
     for who, pair in CALLERS.items():
         if who == "own host":
             continue
-        async with calling(names.get(who, "db1"), leader, tmp_path, pair, is_member=who in MEMBERS) as caller:
+        async with calling(names.get(who, "db1"), leader, tmp_path, pair) as caller:
             for kind, request in requests.items():
                 result = await caller.ask(request)
                 if result is not None and result.reason not in ("not-primary", "unknown-member"):
@@ -198,7 +198,7 @@ async def test_what_members_may_ask_each_other(leader: Node, tmp_path: Path) -> 
     answers[TableFiles] = answers[Holdings]
     assert set(answers) == set(get_args(MemberQuestion))
     for name, answered in {"db1": True, "w1": True, "db3": False}.items():
-        async with calling(name, leader, tmp_path, certificate(name), is_member=answered) as caller:
+        async with calling(name, leader, tmp_path, certificate(name)) as caller:
             for question in (
                 Holdings(),
                 FenceLost(leader.state.epoch),
