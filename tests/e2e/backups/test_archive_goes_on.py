@@ -79,6 +79,7 @@ def test_no_gap_across_a_failover_a_dead_archiver_and_a_rebuilt_primary(stage, t
             switch = ("switchover", "--to", old, "--yes")
             wait_until(lambda: stage.raftctl(*switch).returncode == 0, what="the switchover", timeout=120)
         assert writer.wait_for(20, 90)
+    stage.wait(lambda now: now.health == "ok", "a base backup follows the rebuild", timeout=240)
     stage.verify(writer)
     catalog, windows = wait_until_restorable(stage, tmp_path)
     assert (len(catalog.histories), len(windows)) == (1, 1)
