@@ -22,7 +22,7 @@ from raftctl.checksum.report import Gap, Reason
 from raftctl.checksum.results import gap_text, left_in_doubt, result_of
 from raftctl.checksum.table import Place, TableComparison
 from raftctl.cluster.commands import RecordComparison
-from raftctl.cluster.comparisons import ALL_TABLES, GAPS_MAX, Drift, Round, TableResult, Unlike, is_ignored
+from raftctl.cluster.comparisons import ALL_TABLES, GAPS_MAX, Drift, Occasion, Round, TableResult, Unlike, is_ignored
 from raftctl.cluster.state import ClusterState
 from raftctl.errors import MySQLError, NoQuorumError, RaftctlError
 from raftctl.mysql.table_definitions import TableName
@@ -31,6 +31,7 @@ from raftctl.waiting import Deadline
 
 STEP_SECONDS: Final = 10.0  # a restart or a change of primary repeats about this much work
 ABSENCE_SECONDS: Final = 600.0  # a round waits so long for a member, and then goes on without it
+VERIFYING_ABSENCE_SECONDS: Final = 30.0  # instead, while another member's verification waits for the round
 RETRY_SECONDS: Final = 2.0
 LAGGING_SECONDS: Final = 300.0
 _ATTEMPTS: Final = 5
@@ -236,13 +237,19 @@ class Job:
         if not (absent := [name for name in begun.equal if name not in members.names]):
             self._patience = None
             return False
-        self._patience = self._patience or Deadline(ABSENCE_SECONDS)
+        self._patience = self._patience or Deadline(self._absence_seconds(absent))
         if (why.keys() | who.filters.keys()) & set(absent) and not self._patience.has_passed:
             return True
         gaps = [f"{name}: {why[name]}" for name in absent if name in why]
         begun = replace(begun, missed=(*begun.missed, *absent))
         self.progress = replace(self.progress, round=_with_gaps(begun, gaps, without=absent))
         return False
+
+    def _absence_seconds(self, absent: Collection[str]) -> float:
+        """A member makes no base backup while its verification waits, and that needs only it and the primary."""
+        asked = self._host.state().comparisons.due.get(ALL_TABLES)
+        holds_up = asked and asked.occasion is Occasion.VERIFICATION and set(asked.askers) - set(absent)
+        return VERIFYING_ABSENCE_SECONDS if holds_up else ABSENCE_SECONDS
 
     def _go_on_with_round(self, members: _Members) -> None:
         begun, position = self.progress.round, self.progress.in_round

@@ -183,6 +183,19 @@ def test_a_round_without_a_member_names_it_and_proves_nothing_about_it(cluster: 
     assert known.last_round.missed == ("db2",)
 
 
+@pytest.mark.parametrize(
+    ("occasion", "missed"), [(Occasion.VERIFICATION, ("db2",)), (Occasion.OUTDATED, ())], ids=["verifying", "other"]
+)
+def test_an_absent_member_holds_up_no_verification(cluster: Controllers, monkeypatch, occasion, missed) -> None:
+    monkeypatch.setattr(job, "VERIFYING_ABSENCE_SECONDS", 0.0)
+    everybody, cluster.who = cluster.who, Participants(dict.fromkeys(("db1", "db3"), ()), {"db2": "away"})
+    monkeypatch.setattr(cluster, "sleep", lambda _: setattr(cluster, "who", everybody))  # it returns if waited for
+    cluster.log = applied(cluster.log, CompareSoon(member="db3", tables=("*",), occasion=occasion))
+    cluster.run()
+    known = cluster.log.comparisons
+    assert (known.last_round.missed, known.proven_ms["db3"], known.due) == (missed, 1001, {})
+
+
 def test_what_a_filter_drops_or_the_setting_ignores_is_no_difference(cluster: Controllers) -> None:
     cluster.servers.only_on("db2", "DELETE FROM a")
     cluster.servers.only_on("db3", "INSERT INTO b VALUES (1)")
