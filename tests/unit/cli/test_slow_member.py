@@ -232,13 +232,19 @@ def test_no_second_attempt_is_made_for_a_failover_or_after_a_long_first_one(orde
     assert [key for key, _ in orders.controllers["db1"].requests].count(MEMBER) == attempts
 
 
-@pytest.mark.parametrize("command", [("status",), ("check", "quorum"), ("member", "list")], ids=" ".join)
-def test_a_slow_majority_is_no_outage(orders, raftctl, command):
+@pytest.mark.parametrize(
+    ("command", "key", "value"),
+    [(("status",), "primary", "db1"), (("check", "quorum"), "state", "OK"), (("member", "list"), "primary", "db1")],
+)
+def test_a_slow_majority_is_no_outage(orders, command, key, value):
+    """The fixture `raftctl` would add a long --timeout."""
     serve(orders, DONE)
     for controller in orders.controllers.values():
         slow_down(controller)
-    done = raftctl("--via", "api", *command)
-    assert done.returncode == 0, done.stdout + done.stderr
+    options = ["-i", str(orders.inventory), "--via", "api", "-o", "json"]
+    done = CliRunner().invoke(app, [*options, *command], catch_exceptions=False)
+    assert done.exit_code == 0, done.output
+    assert json.loads(done.stdout)[key] == value
 
 
 def test_a_slow_majority_beside_a_dead_member_is_no_outage_in_an_overview(orders):
