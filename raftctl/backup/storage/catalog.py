@@ -282,7 +282,8 @@ class Catalog:
         rebuilds |= {backup.rebuilt for backup in self.bases(history)}
         if later := [at for at in rebuilds if at > max(base.rebuilt, self.histories[history].began)]:
             risk = "If that was to spread rows that were written without the binary log, the base backup lacks them"
-            yield Doubt(min(later), f"a member was rebuilt at {timestamp(min(later))}. {risk}")
+            uncovered = max((at for at in later if at <= base.at), default=min(later))
+            yield Doubt(min(later), f"a member was rebuilt at {timestamp(uncovered)}. {risk}")
 
     def usable_bases(self, history: str) -> list[Base]:
         start = self.histories[history]

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from raftctl.backup.restoring.replay_risks import replay_risks
 from raftctl.backup.restoring.restore_point import Target, plan_restore
 from raftctl.backup.saving.verification import route_to
+from raftctl.backup.storage.catalog import timestamp
 from raftctl.backup.storage.stored import ServerSettings, Verification
 from raftctl.backup.storage.tags import from_tags, tags_of
 from raftctl.errors import RefusedError
@@ -164,3 +165,15 @@ def test_the_times_from_a_rebuild_until_a_backup_with_its_rows_are_not_restorabl
     covering = life.back_up(rebuilt=rebuilt)
     spans = [(one.first, one.last) for one in life.catalog.restorable(life.name)]
     assert spans == [(0.0, rebuilt - 0.000001), (covering.at, covering.at)]
+
+
+def test_the_doubt_of_a_base_backup_names_the_rebuild_that_it_does_not_cover(life):
+    older, rebuilds = life.back_up(), []
+    for _ in range(2):
+        rebuilds.append(life.now + 1)
+        life.put(replace(life.write(), rebuilt=rebuilds[-1]))
+        life.write()
+    newer = life.back_up()
+    for base, uncovered in zip((older, newer), rebuilds, strict=True):
+        [doubt] = life.catalog.doubts(life.name, base)
+        assert [at for at in rebuilds if timestamp(at) in doubt.why] == [uncovered]
