@@ -246,7 +246,7 @@ def test_rebuild(journey: Journey) -> None:
         found = [(one.member, one.code) for one in status.issues if one.code != "verification-skipped"]
         return found == [(odd, "data-differs")]
 
-    cluster.wait(differs_alone, "it alone differs")
+    cluster.wait(differs_alone, "it alone differs", timeout=400)  # two base backups, each with its trial
     journey.run_when_allowed(f"member rebuild {odd} --yes")
     journey.roles()
     assert journey.run(f"checksum {journey.table}")["differences"] == []

@@ -112,15 +112,23 @@ def _open_troubles(done: list[Verification]) -> list[Verification]:
     return troubles
 
 
-def _is_retried_at_once(troubles: list[Verification]) -> bool:
-    """Whether a base backup starts now because of them. If not, the next scheduled one tries again."""
-    if not troubles:
+def _last_trial(done: list[Verification]) -> Verification | None:
+    return next((one for one in reversed(done) if one.compared_at), None)
+
+
+def _is_retried_at_once(done: list[Verification]) -> bool:
+    """Whether a base backup starts now because of these results. If not, the next scheduled one tries again."""
+    if not (troubles := _open_troubles(done)):
         return False
     *earlier, last = troubles
+    if (trial := _last_trial(done)) and trial.awaits and trial.serial > last.serial:  # that was the retry
+        return False
     if last.outcome is VerificationResult.SKIPPED:  # it could not run, and would not now
         return False
-    if last.is_finding:  # one comparison may condemn many base backups. A later finding is about their replacement
-        return all(trouble.at == last.at for trouble in earlier if trouble.is_finding)
+    if last.is_finding:
+        # A comparison condemns the member's base backups at once, and later the one that was under way.
+        # If it makes yet another, no other member can.
+        return len({one.at for one in troubles if one.is_finding and one.member == last.member}) <= 2
     is_first_failure = not any(trouble.outcome.is_failure for trouble in earlier)
     came_with_a_new_base = bool(last.compared_at) and not last.is_promotion
     return is_first_failure or not came_with_a_new_base
@@ -437,6 +445,11 @@ class Catalog:
         cured += [one for one in done if one.is_finding and one.at < right_at]
         return [one for one in done if one not in cured]
 
+    def _without_trials_of_wrong(self, done: list[Verification], bases: list[Base]) -> list[Verification]:
+        """The trial that follows a base backup may end after the finding against that backup, and replaces nothing."""
+        wrong = {(backup.server_uuid, backup.at) for backup in bases if self.is_wrong(backup)}
+        return [one for one in done if (one.server_uuid, one.compared_at) not in wrong]
+
     def verified(self, history: str, schedule: Schedule | None = None, *, now: float = math.inf) -> Verified:
         own, done = self.of_same_cluster(history), self.verifications(history)
         bases, serial = [backup for backup in self.bases() if backup.history in own], done[-1].serial if done else 0
@@ -448,9 +461,8 @@ class Catalog:
         due_at = schedule.next_after(since) if schedule else None
         failures = [verification for verification in troubles if verification.outcome.is_failure]
         last = (failures or troubles)[-1] if troubles else None
-        trial = next((one for one in reversed(done) if one.compared_at), None)
-        is_retried = trial is not None and last is not None and trial.awaits and trial.serial > last.serial
-        if _is_retried_at_once(troubles) and not (is_unfinished or is_retried):
+        trial = _last_trial(done)
+        if not is_unfinished and _is_retried_at_once(self._without_trials_of_wrong(done, bases)):
             due_at = 0.0
         return Verified(
             serial=serial,

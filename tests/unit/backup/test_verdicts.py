@@ -90,13 +90,33 @@ def test_the_backups_of_a_wrong_member_are_avoided_and_the_last_right_one_is_not
     assert first not in catalog.expired(life.name, now=life.now, keep_seconds=DAY)
 
 
-def test_a_wrong_backup_makes_a_new_one_due_but_only_once(life):
-    back_up(life)
-    judge(life, wrong=wrong(life))
-    assert life.catalog.verified(life.name).is_due(life.now)
-    back_up(life)
-    judge(life, wrong=wrong(life))
-    assert not life.catalog.verified(life.name).is_due(life.now)
+def test_a_members_wrong_backups_make_a_new_one_due_and_so_does_the_one_under_way_but_no_later_one(life):
+    for member in ("db2", "db3"):
+        due = []
+        for _ in range(3):
+            back_up(life, member)
+            judge(life, wrong={member: wrong(life, server_uuid=member)["db2"]})
+            due.append(life.catalog.verified(life.name).is_due(life.now))
+        assert due == [True, True, False]
+
+
+@pytest.mark.parametrize(
+    "result",
+    [
+        {"awaits": 1.0},
+        {"outcome": VerificationResult.SKIPPED},
+        {"outcome": VerificationResult.DIFFERENT, "tables": TABLES},
+    ],
+)
+def test_the_trial_of_a_backup_that_is_found_wrong_meanwhile_does_not_replace_it(life, result):
+    first, due = back_up(life, "other"), []
+    for _ in range(3):
+        base = back_up(life)
+        judge(life, wrong=wrong(life))
+        tried(life, first, base, **result)
+        judge(life, wrong=wrong(life))
+        due.append(life.catalog.verified(life.name).is_due(life.now))
+    assert due == [True, True, False]
 
 
 def test_several_wrong_backups_make_a_new_one_due_also_after_a_failed_trial(life):
