@@ -191,7 +191,9 @@ def base_member(state: ClusterState, reports: Reports) -> str:
 
 
 def base_candidates(state: ClusterState, reports: Reports) -> list[str]:
-    """The best comes first: the replicas with the primary's rows, or else the primary; then those that differ."""
+    """The best comes first: the replicas with the primary's rows, or else the primary; then those that differ.
+
+    The primary always comes before those that differ, also if the other replicas only fail."""
     replicas, (rebuilt, at), summary = (
         _base_replicas(state, reports),
         last_rebuild(state),
@@ -201,7 +203,8 @@ def base_candidates(state: ClusterState, reports: Reports) -> list[str]:
         is_peer = state.members[rebuilt].role is state.members[replicas[0]].role
         if is_peer or (summary and summary.misses(at)):
             replicas.sort(key=lambda name: name != rebuilt)
-    return [*(replicas or _free_primary(state, reports)), *_last_resorts(state, reports)]
+    differing = _last_resorts(state, reports)
+    return [*replicas, *(_free_primary(state, reports) if differing or not replicas else ()), *differing]
 
 
 def _last_resorts(state: ClusterState, reports: Reports) -> list[str]:

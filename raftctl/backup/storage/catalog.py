@@ -116,22 +116,27 @@ def _last_trial(done: list[Verification]) -> Verification | None:
     return next((one for one in reversed(done) if one.compared_at), None)
 
 
-def _is_retried_at_once(done: list[Verification]) -> bool:
-    """Whether a base backup starts now because of these results. If not, the next scheduled one tries again."""
+def _replacement_at(done: list[Verification]) -> float | None:
+    """Return when a base backup is due because of these results. With None, the next scheduled one tries again."""
     if not (troubles := _open_troubles(done)):
-        return False
+        return None
     *earlier, last = troubles
     if (trial := _last_trial(done)) and trial.awaits and trial.serial > last.serial:  # that was the retry
-        return False
+        return None
     if last.outcome is VerificationResult.SKIPPED:  # it could not run, and would not now
-        return False
+        return None
     if last.is_finding:
         # A comparison condemns the member's base backups at once, and later the one that was under way.
-        # If it makes yet another, no other member can.
-        return len({one.at for one in troubles if one.is_finding and one.member == last.member}) <= 2
+        # It makes further ones only while no other member can, and that may last.
+        further = len({one.at for one in troubles if one.is_finding and one.member == last.member}) - 2
+        return last.at + _pause_after(further) if further > 0 else 0.0
     is_first_failure = not any(trouble.outcome.is_failure for trouble in earlier)
     came_with_a_new_base = bool(last.compared_at) and not last.is_promotion
-    return is_first_failure or not came_with_a_new_base
+    return 0.0 if is_first_failure or not came_with_a_new_base else None
+
+
+def _pause_after(failures: int) -> float:
+    return _RETRY_SECONDS * (1 << min(failures - 1, _DOUBLINGS_MAX))
 
 
 def _question(trial: Verification) -> Question | None:
@@ -143,7 +148,7 @@ def _question(trial: Verification) -> Question | None:
 def _retry_at(bases: list[Base]) -> float | None:
     """Return when to try again for the rows that the last one has missed. The cause may last, so the pause doubles."""
     failures = len(list(itertools.takewhile(lambda base: base.missed, reversed(bases))))
-    return bases[-1].finished + _RETRY_SECONDS * (1 << min(failures - 1, _DOUBLINGS_MAX)) if failures else None
+    return bases[-1].finished + _pause_after(failures) if failures else None
 
 
 def _due_after_hazard(bases: list[Base], unrepeatable: list[Unrepeatable], wrong: Collection[str]) -> float:
@@ -458,12 +463,11 @@ class Catalog:
         troubles = _open_troubles(done)
         is_unfinished = any(backup.verification > serial for backup in bases)
         since = max(_tried_at(bases, done, now), default=min(self.histories[name].began for name in own))
-        due_at = schedule.next_after(since) if schedule else None
+        scheduled = schedule.next_after(since) if schedule else None
+        replacement = None if is_unfinished else _replacement_at(self._without_trials_of_wrong(done, bases))
         failures = [verification for verification in troubles if verification.outcome.is_failure]
         last = (failures or troubles)[-1] if troubles else None
         trial = _last_trial(done)
-        if not is_unfinished and _is_retried_at_once(self._without_trials_of_wrong(done, bases)):
-            due_at = 0.0
         return Verified(
             serial=serial,
             passed_at=passed.at if passed else None,
@@ -471,7 +475,7 @@ class Catalog:
             outcome=last.outcome if last else VerificationResult.PASSED,
             why=last.why if last else "",
             is_unfinished=is_unfinished,
-            due_at=due_at,
+            due_at=min((at for at in (scheduled, replacement) if at is not None), default=None),
             question=_question(trial) if trial else None,
         )
 

@@ -110,6 +110,8 @@ def test_a_replica_with_old_drift_makes_a_base_backup_only_if_nobody_with_the_pr
     both = {"db2": drifted, "db3": drifted}
     assert (who(Duty.BASE, db3=drifted), who(Duty.BASE, **both)) == (["db2"], ["db1"])
     assert orders(**both)["db1"].may_copy
+    unsure = {"differs": replace(drifted["differs"], has_rival=True)}
+    assert who(Duty.BASE, db2=job(base=FAILS), db3=unsure) == ["db1"]
     for db1 in (job(base=FAILS), {"mysql": primary_mysqld(clients=0)}):
         assert who(Duty.BASE, db1=db1, **both) == ["db3"]
     assert who(Duty.ARCHIVE, db1=job(archive=FAILS), **both) == ["db1", "db3"]

@@ -90,14 +90,14 @@ def test_the_backups_of_a_wrong_member_are_avoided_and_the_last_right_one_is_not
     assert first not in catalog.expired(life.name, now=life.now, keep_seconds=DAY)
 
 
-def test_a_members_wrong_backups_make_a_new_one_due_and_so_does_the_one_under_way_but_no_later_one(life):
+def test_a_members_wrong_backups_are_replaced_at_once_with_the_one_under_way_and_later_ones_after_a_pause(life):
     for member in ("db2", "db3"):
-        due = []
-        for _ in range(3):
+        hours = []
+        for _ in range(5):
             back_up(life, member)
             judge(life, wrong={member: wrong(life, server_uuid=member)["db2"]})
-            due.append(life.catalog.verified(life.name).is_due(life.now))
-        assert due == [True, True, False]
+            hours.append(round(max(0.0, life.catalog.verified(life.name).due_at - life.now) / 3600))
+        assert hours == [0, 0, 1, 2, 4]
 
 
 @pytest.mark.parametrize(
