@@ -2117,7 +2117,7 @@ MUTANTS += [
         "tests/integration/backup/test_other_engines.py::test_a_statement_that_has_run_twice_is_noticed",
     ),
     Mutant("R19: prefer a replica with old drift", DUTIES, "use: Use = Use.DONOR", "use: Use = Use.BACKUP", KEPT),
-    Mutant("R19: no backup beside old drift", DUTIES, ", *_last_resorts(state, reports)]", "]", KEPT),
+    Mutant("R19: no backup beside old drift", DUTIES, ", *differing]", "]", KEPT),
     Mutant(
         "R19: restore old drift without a word",
         "cluster/rules/comparisons.py",
