@@ -204,7 +204,8 @@ def base_candidates(state: ClusterState, reports: Reports) -> list[str]:
         if is_peer or (summary and summary.misses(at)):
             replicas.sort(key=lambda name: name != rebuilt)
     differing = _last_resorts(state, reports)
-    return [*replicas, *(_free_primary(state, reports) if differing or not replicas else ()), *differing]
+    primary = _free_primary(state, reports) if differing or not replicas else []
+    return [*replicas, *primary, *differing]
 
 
 def _last_resorts(state: ClusterState, reports: Reports) -> list[str]:

@@ -15,6 +15,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from raftctl.backoff import doubled
 from raftctl.backup.storage.stored import (
     AnyStored,
     BackupHistory,
@@ -136,7 +137,7 @@ def _replacement_at(done: list[Verification]) -> float | None:
 
 
 def _pause_after(failures: int) -> float:
-    return _RETRY_SECONDS * (1 << min(failures - 1, _DOUBLINGS_MAX))
+    return doubled(_RETRY_SECONDS, failures - 1, most=_RETRY_SECONDS * 2**_DOUBLINGS_MAX)
 
 
 def _question(trial: Verification) -> Question | None:
